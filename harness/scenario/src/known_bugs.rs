@@ -83,7 +83,7 @@ impl KnownBug {
             Self::IgnoredSnapshot => Descriptor {
                 name: "ra-ignored-snapshot",
                 effect: "a follower ignored its leader's snapshot, which stops its node's deliveries for 30 s or more",
-                link: None,
+                link: Some("https://github.com/rabbitmq/ra/issues/696"),
             },
             Self::ReelectedLeader => Descriptor {
                 name: "rabbitmq-reelected-leader",

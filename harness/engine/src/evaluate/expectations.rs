@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{ByWord, InvariantResult, SometimesResult};
-use ferret_scenario::{Expect, Invariant, Sometimes};
+use ferret_record::{ByWord, InvariantResult, InvariantVerdict, SometimesResult};
+use ferret_scenario::{Expect, Invariant, Scenario, Sometimes};
 
 use crate::measure::RunMetrics;
 
@@ -35,7 +35,13 @@ pub(super) fn sometimes(figures: &RunMetrics, required: &BTreeSet<Sometimes>) ->
 
 /// Returns whether the scenario requires this invariant, either to hold or to be violated. Other invariants are still
 /// checked.
-pub fn required(expect: &Expect, name: &str) -> bool {
-    Invariant::from_name(name)
-        .is_some_and(|invariant| expect.invariants.contains(&invariant) || expect.violated.contains(&invariant))
+pub(super) fn required(scenario: &Scenario, result: &InvariantResult) -> bool {
+    // A point of the broker ends its load soon after the fault. The exploration's first run has had enough to check.
+    let is_point = scenario.steps.iter().any(|step| step.is_last && step.may_miss);
+    if is_point && result.verdict() == InvariantVerdict::Vacuous {
+        return false;
+    }
+
+    let Expect { invariants, violated, .. } = &scenario.expect;
+    Invariant::from_name(&result.name).is_some_and(|it| invariants.contains(&it) || violated.contains(&it))
 }

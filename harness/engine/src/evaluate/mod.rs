@@ -267,7 +267,7 @@ impl Evaluator<'_> {
 
         for result in &mut results {
             let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
-            result.required = is_of_user || expectations::required(&scenario.expect, &result.name);
+            result.required = is_of_user || expectations::required(scenario, result);
         }
         for result in &mut results[first_found..] {
             result.apply(&scenario.expect.severities);

@@ -101,7 +101,7 @@ pub struct Replicas {
     ids: BTreeMap<(NodeId, GroupId), String>,
     /// The latest replicas that a change of members has removed.
     removed: BTreeSet<(NodeId, GroupId)>,
-    /// The latest replicas whose disks were wiped.
+    /// The latest replicas whose disks were wiped, or that have begun to delete their own files with their queue.
     wiped: BTreeSet<(NodeId, GroupId)>,
     log_events: Vec<LogEvent>,
     known_acks: KnownAcks,
@@ -260,6 +260,9 @@ impl Replicas {
         }
         let observations = replica.step(step, now);
         self.ignored_snapshots.observe(replica, now);
+        if replica.is_terminating {
+            self.wiped.insert((node, replica.group));
+        }
         if let Some((at, term)) = replica.stale_leadership {
             self.stale_leader.get_or_insert(StaleLeader { node, group: replica.group, term, at });
         }

@@ -31,7 +31,7 @@ pub(super) struct Replica {
     /// An entry that has been overwritten, and that the replica still names as the last one on its disk.
     pub stale_synced: Option<Position>,
     /// Whether it has applied the deletion of its queue.
-    is_terminating: bool,
+    pub is_terminating: bool,
     /// When it first acted as the leader of a term that it had not won, after that deletion, and the term.
     pub stale_leadership: Option<(Nanos, Term)>,
     /// The appends since the last status.

@@ -439,3 +439,25 @@ fn a_replica_may_restart_empty_with_its_old_id_only_after_a_wipe() {
     assert_eq!(restart_empty(true), [""; 0]);
     assert!(restart_empty(false).contains(&"monotonic".to_owned()));
 }
+
+#[test]
+fn a_replica_that_has_applied_the_deletion_of_its_queue_may_restart_without_its_files() {
+    let mut queue = Queue::new();
+    queue.step(3, &json!({ "delete": 1 }));
+    queue.restart(3, &json!({ "term": 0, "last": [0, 0], "synced": [0, 0] }));
+    assert_eq!(queue.reported(&[]), [""; 0]);
+}
+
+#[test]
+fn the_leader_of_a_deleted_queue_must_step_down_in_a_later_term() {
+    let after_later_term = |role: &str| {
+        let mut queue = Queue::new();
+        queue.step(1, &json!({ "delete": 1 }));
+        queue.set(1, &json!({ "term": 2 }));
+        queue.set(1, &json!({ "role": role }));
+        queue.reported(&[])
+    };
+
+    assert_eq!(after_later_term("follower"), [""; 0]);
+    assert_eq!(after_later_term("leader"), ["one-leader-per-term"]);
+}

@@ -13,7 +13,7 @@ use ferret_app::LiveBaseline;
 use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_record::RunResult;
 use ferret_reports::{ExplorationRecord, Slice, Verdict};
-use ferret_scenario::{Invariant, Scenario, faults::Capability, text::problem::Problem};
+use ferret_scenario::{Scenario, faults::Capability, text::problem::Problem};
 use ferret_search::{Point, StoredExploration};
 use ferret_virtual_time::Effort;
 use warren_protocol::text::quoted;
@@ -171,9 +171,5 @@ pub(crate) fn with_fault_steps(scenario: &Scenario, steps: &[String], seed: u64)
         scenario.with_further_steps(steps, seed)
     }?;
     scenario.steps.iter_mut().rev().take(steps.len()).for_each(|step| step.may_miss = true);
-    if !scenario.has_processes() && !steps.is_empty() {
-        // A node that is joining, for example, has promised nothing that `durability` could check.
-        scenario.expect.invariants.remove(&Invariant::Durability);
-    }
     Ok(scenario)
 }
