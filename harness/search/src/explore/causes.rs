@@ -8,7 +8,7 @@
 //! Otherwise the faults must hit the same process, and the remedies must be related. If either run has no remedy, one
 //! fault must include the other, as an outage includes a cut.
 //!
-//! The failures of a broker share a cause if they have the same first symptom in the same queues.
+//! The failures of a broker share a cause if they have the same violations in the same queues.
 
 use std::collections::BTreeSet;
 
@@ -181,8 +181,12 @@ impl<'a> Signature<'a> {
 
     /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
     fn explains(&self, other: &Self) -> bool {
-        if matches!(self.symptom, Symptom::Unread(_)) || self.broker_queues.is_some() {
-            return self.symptom == other.symptom && self.broker_queues == other.broker_queues;
+        if matches!(self.symptom, Symptom::Unread(_)) {
+            return self.symptom == other.symptom;
+        }
+        if self.broker_queues.is_some() {
+            let has_same_violations = self.symptom == other.symptom && self.findings == other.findings;
+            return has_same_violations && self.broker_queues == other.broker_queues;
         }
 
         // One change at one place is one mistake, whichever fault exposes it.
