@@ -140,7 +140,7 @@ impl Explored<'_> {
         names
     }
 
-    /// The broker has no remedies that tell its mistakes apart. So a violation at another class of steps is a new one.
+    /// The broker has no remedies that distinguish its mistakes. So a violation at another class of steps is a new one.
     fn broker_names(&self) -> Vec<String> {
         let violated = self.run.violated().filter(|_| self.run.verdict() == Verdict::Violated);
         violated.map(|result| format!("{}/{}/{}", self.point.event, result.name, self.point.fault.name())).collect()

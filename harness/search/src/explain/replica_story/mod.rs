@@ -1,4 +1,4 @@
-//! Tells what the replicas of one Raft group did before a violation, for the page of a failed run.
+//! Describes what the replicas of one Raft group did before a violation, for the page of a failed run.
 //!
 //! `focus` chooses the group, the period and the entry. `group` follows the state of each replica. This module keeps
 //! the events that matter: elections, restarts, overwritten entries, and each stage of the chosen entry on each node.
