@@ -93,7 +93,7 @@ fn a_point_finds_a_planted_bug_and_its_reproducer_has_the_same_trace() {
     expect(&workspace, &format!("run {folder}/drawn.toml --out again"), exit::VIOLATED, &[]);
 
     let first = json(&workspace, &format!("{folder}/run.json"));
-    let again = json(&workspace, &format!("again/{}/seed-1/run.json", first["scenario"]["name"].as_str().unwrap()));
+    let again = json(&workspace, "again/small/seed-1/run.json");
     assert_eq!(first["trace_hash"], again["trace_hash"]);
 }
 
