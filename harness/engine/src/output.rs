@@ -65,12 +65,12 @@ pub struct RawRun {
     pub failure: Option<SimError>,
 }
 
-/// What the nodes have done inside, beyond the history. Its times count from the start of the load.
+/// The steps and Raft events that the history lacks. Its times count from the start of the load.
 #[derive(Default)]
 pub struct Inside {
     /// The steps during the load. Empty unless the scenario records them.
     pub steps: BrokerSteps,
-    /// The observations of RabbitMQ's replicas, in time order. Those of Warren are in the history.
+    /// The observations of RabbitMQ's replicas, in time order. Warren's are in the history.
     pub replica_events: Vec<Event>,
 }
 

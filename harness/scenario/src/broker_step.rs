@@ -67,7 +67,7 @@ impl StepChecker<'_> {
         Some(Trigger::Happened(TriggerEvent::BrokerStep(StepTrigger { node: id, name: name.clone(), nth })))
     }
 
-    /// Only the trigger tells `kill-erlang-process` which process to kill.
+    /// `kill-erlang-process` needs the trigger, which selects the process.
     pub(crate) fn check_erlang_process(&mut self, step: &Step, table: &StepTable) {
         let Action::Trouble { node, trouble: MachineFault::KillErlangProcess } = &step.action else { return };
         let is_of_trigger = step.step_trigger().is_some_and(|trigger| node[..] == [Target::Node(trigger.node)]);

@@ -105,7 +105,7 @@ pub enum TriggerEvent {
     Restarted(Option<NodeId>),
     /// A client of the group lost its connection and reconnected.
     Reconnected(String),
-    /// A node has made a step of its own work.
+    /// A node has made a file operation or a step of Raft.
     BrokerStep(crate::StepTrigger),
 }
 

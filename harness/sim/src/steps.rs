@@ -28,7 +28,7 @@ pub struct AwaitedStep {
     pub nth: u64,
 }
 
-/// Who reports the steps.
+/// The source of the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepSource {
     /// The simulated disks, and Warren's observations.

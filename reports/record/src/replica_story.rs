@@ -1,4 +1,4 @@
-//! What the replicas of one Raft group did before a violation. The page of a failed run draws it.
+//! The events of one Raft group's replicas before a violation, for the page of a failed run.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -191,7 +191,7 @@ impl Unrecovered {
     }
 }
 
-/// What the log of a node's last start says about the end of a replica.
+/// The causes of a replica's exit, from the log of its node's last start.
 #[derive(Default)]
 pub(crate) struct NodeCauses {
     /// The number of times that a supervisor has seen a child killed.

@@ -42,7 +42,7 @@ struct Details {
     /// The number of the broker's steps of each class, if the run has recorded them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     step_counts: BTreeMap<String, u64>,
-    /// What the replicas of a Raft group did before the violation.
+    /// The events of a Raft group's replicas before the violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replicas: Option<crate::replica_story::ReplicaStory>,
 }

@@ -44,7 +44,7 @@ impl Focus {
     /// `events` has the observations of the replicas, in time order.
     pub(super) fn of(record: &RunResult, history: &History, events: &[&Event]) -> Option<Self> {
         let violated = || record.violated();
-        // Only Warren tells which entry has a message.
+        // Only Warren reports the log entry of a message.
         let narrator = record.broker_label().is_none().then(|| Narrator::new(history));
 
         let of_message = narrator.and_then(|it| violated().find_map(|result| Self::of_message(&it, result, events)));

@@ -16,7 +16,7 @@ fn commit() -> Observation {
     Observation::Committed { group: GROUP, index: LogIndex(1), term: Term(1) }
 }
 
-/// Tells the story of entry 1 of term 1, which n1 leads. The observations are a second apart.
+/// Returns the story of entry 1 of term 1, which n1 leads. The observations are a second apart.
 fn story(observations: Vec<(u64, Observation)>) -> ReplicaStory {
     let elected = (1, Observation::BecameLeader { group: GROUP, term: Term(1) });
     let entered = (2, Observation::EnteredTerm { group: GROUP, term: Term(1) });
