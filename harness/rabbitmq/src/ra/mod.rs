@@ -88,6 +88,8 @@ pub struct Replicas {
     group_by_queue: BTreeMap<(String, String), GroupId>,
     /// The latest group of each name by which channels address a queue.
     group_by_name: BTreeMap<String, GroupId>,
+    /// The latest start of each replica whose log is still empty.
+    empty: BTreeMap<(NodeId, String), Started>,
     queues: BTreeMap<GroupId, String>,
     /// When each replica was first started.
     created: BTreeMap<(NodeId, GroupId), Nanos>,
@@ -207,6 +209,7 @@ impl Replicas {
     }
 
     fn start(&mut self, node: NodeId, started: Started, now: Nanos) {
+        self.empty.insert((node, started.id.clone()), started.clone());
         let Started { id, name, vhost, queue, status, state } = started;
 
         // A replica that no declaration has named was added to its queue later.
@@ -251,7 +254,10 @@ impl Replicas {
     }
 
     fn step(&mut self, node: NodeId, id: String, step: Step, now: Nanos) {
-        let Some(replica) = self.running.get_mut(&(node, id)) else { return };
+        let key = (node, id);
+        self.follow_name(&key, now);
+
+        let Some(replica) = self.running.get_mut(&key) else { return };
         self.known_acks.observe(replica, &step, self.events.len(), now);
         self.lost_commands.observe(replica, &step, now);
         if let Step::Install(_) = step {
@@ -267,6 +273,29 @@ impl Replicas {
             self.stale_leader.get_or_insert(StaleLeader { node, group: replica.group, term, at });
         }
         self.record(node, observations);
+    }
+
+    /// Moves a replica with an empty log to the latest queue of its name.
+    ///
+    /// A replica that restarts while it deletes its files stays behind, empty. Ra addresses replicas by name, so a new
+    /// queue with that name uses it in place of its own.
+    fn follow_name(&mut self, key: &(NodeId, String), now: Nanos) {
+        let Some((started, replica)) = self.empty.get(key).zip(self.running.get(key)) else { return };
+        if replica.status.last.index > LogIndex(0) {
+            self.empty.remove(key);
+            return;
+        }
+        let latest = self.group_by_name[&started.name];
+        if latest == replica.group {
+            return;
+        }
+
+        let Replica { node, group, .. } = *replica;
+        let started = Started { status: replica.status.clone(), ..started.clone() };
+        self.running.remove(key);
+        self.record(node, vec![TimedObservation { at: now, observation: Observation::GroupClosed { group } }]);
+        self.group_by_id.insert(started.id.clone(), latest);
+        self.start(node, started, now);
     }
 
     fn record(&mut self, node: NodeId, observations: Vec<TimedObservation>) {

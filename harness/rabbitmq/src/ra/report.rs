@@ -31,7 +31,7 @@ pub(super) enum Report {
 }
 
 /// The process of a replica has read its files, and has applied no entry yet.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(super) struct Started {
     /// Ra's name for the replica's files. It stays the same in a restart.
     pub id: String,

@@ -449,6 +449,30 @@ fn a_replica_that_has_applied_the_deletion_of_its_queue_may_restart_without_its_
 }
 
 #[test]
+fn a_new_queue_may_use_the_empty_replica_of_a_deleted_one() {
+    let with_hash_on_n3 = |hash: u64| {
+        let mut queue = Queue::new();
+        queue.step(3, &json!({ "delete": 1 }));
+        queue.restart(3, &json!({ "term": 0, "last": [0, 0], "synced": [0, 0] }));
+
+        // The new replica of n3 does not start, because its name is taken.
+        queue.send(1, &json!({ "declared": { "replicas": ["r1", "r2", "new"] } }));
+        for node in 1..=2 {
+            queue.restart(node, &json!({ "role": "follower", "term": 0, "last": [0, 0], "synced": [0, 0] }));
+        }
+        queue.elect(1, 1);
+        for (node, hash) in [(1, 5), (3, hash)] {
+            queue.step(node, &json!({ "append": { "position": [1, 1], "hash": hash } }));
+            queue.set(node, &json!({ "last": [1, 1], "synced": [1, 1] }));
+        }
+        queue.reported(&[])
+    };
+
+    assert_eq!(with_hash_on_n3(5), [""; 0]);
+    assert_eq!(with_hash_on_n3(1), ["log-matching"]);
+}
+
+#[test]
 fn the_leader_of_a_deleted_queue_must_step_down_in_a_later_term() {
     let after_later_term = |role: &str| {
         let mut queue = Queue::new();
