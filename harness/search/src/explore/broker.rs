@@ -131,8 +131,10 @@ impl BrokerPlanner<'_> {
 
         let mut instants = BTreeSet::new();
         let mut points = Vec::new();
-        for step in classes.into_iter().map(|steps| self.typical(steps)) {
-            for mut point in self.points(step) {
+        for steps in classes {
+            let typical = self.typical(steps);
+            let at_typical = self.points(typical).into_iter().map(|point| (typical, point));
+            for (step, mut point) in at_typical.chain(self.kill_at_next_sync(steps, typical)) {
                 let is_repeated = point.round == Round::Typical && !instants.insert(self.instant(step, &point));
                 if is_repeated && self.is_rabbitmq() {
                     point.round = Round::Similar;
@@ -150,6 +152,20 @@ impl BrokerPlanner<'_> {
             1..=RARE_STEPS_MAX => settled[0],
             count => settled[steady_position(count)],
         }
+    }
+
+    /// Returns a point at the step that follows `typical` on its node, if the class is a rare fsync.
+    ///
+    /// That step usually belongs to another queue. The process that restarts after the kill finds the files beside
+    /// what the node still has of that queue in memory, so the two points meet different states.
+    fn kill_at_next_sync<'s>(&self, steps: &[&'s BrokerStep], typical: &BrokerStep) -> Option<(&'s BrokerStep, Point)> {
+        if steps.len() > RARE_STEPS_MAX || self.class_of(typical).kind != StepKind::Sync {
+            return None;
+        }
+
+        let next = *steps.iter().find(|step| step.node == typical.node && step.nth == typical.nth + 1)?;
+        let kill = PointFault::Node(NodeFault::KillErlangProcess);
+        Some((next, self.points(next).into_iter().find(|point| point.fault == kill)?))
     }
 
     /// Returns what two points have in common if their faults meet the same state.
@@ -327,6 +343,22 @@ mod tests {
         assert_eq!(nth_of("a sends b, on a node that is cut off", NodeFault::PowerLoss), Some(4));
         assert_eq!(nth_of("a sends b, on a node that is cut off", NodeFault::Partition), None);
         assert_eq!(nth_of("a sends b", NodeFault::KillErlangProcess), None);
+    }
+
+    #[test]
+    fn the_process_of_a_rare_fsync_is_killed_at_two_steps() {
+        let kills = |count: u64| {
+            let times = Vec::from_iter((1..=count).map(|index| START_NS * index));
+            let mut steps = steps("a syncs b", &times);
+            steps.classes[0] = StepClass { kind: StepKind::Sync, has_process: true, ..steps.classes[0].clone() };
+
+            let points = BrokerPlanner { run: &run(), steps: &steps }.first_faults();
+            points.iter().filter(|point| point.fault == PointFault::Node(NodeFault::KillErlangProcess)).count()
+        };
+
+        assert_eq!(kills(1), 1);
+        assert_eq!(kills(3), 2);
+        assert_eq!(kills(30), 1);
     }
 
     #[test]
