@@ -123,13 +123,15 @@ pub(crate) fn accepted_losses<'a>(scenario: &Scenario, queues: impl Iterator<Ite
 
 /// Omits the clients whose messages meet no dead-letter exchange with several destinations.
 fn letter_routes(scenario: &Scenario) -> BTreeMap<ClientId, LetterRoutes> {
+    let router = scenario.router();
+
     // The order is that of `client_roles`.
     let mut groups = Vec::new();
     for group in &scenario.publishers {
-        groups.push((group.count, scenario.letter_routes_of_publishers(group)));
+        groups.push((group.count, router.letter_routes_of_publishers(group)));
     }
     for group in &scenario.consumers {
-        let routes = group.habits.forward.map(|queue| scenario.letter_routes_of_forwards(queue));
+        let routes = group.habits.forward.map(|queue| router.letter_routes_of_forwards(queue));
         groups.push((group.count, routes.unwrap_or_default()));
     }
 
@@ -158,10 +160,12 @@ fn body_size_ranges(scenario: &Scenario) -> Vec<[u64; 2]> {
     if scenario.queues.iter().all(|queue| queue.rules.bytes_max.is_none()) {
         return Vec::new();
     }
+    let letter_queues = scenario.queues.iter().flat_map(|from| from.rules.letter_queues()).map(|to| to.0 as usize);
+    let forwarded = scenario.consumers.iter().filter_map(|group| group.habits.forward);
+    let fed_by_others = BTreeSet::from_iter(letter_queues.chain(forwarded));
+
     let of_queue = |queue: usize| {
-        let gets_dead_letters =
-            scenario.queues.iter().flat_map(|from| from.rules.letter_queues()).any(|to| to == queue_id(queue));
-        let gets_any = gets_dead_letters || scenario.consumers.iter().any(|group| group.habits.forward == Some(queue));
+        let gets_any = fed_by_others.contains(&queue);
         let senders =
             scenario.publishers.iter().filter(|group| gets_any || group.exchange.is_some() || group.queue == queue);
         let least = senders.clone().map(|group| group.body.min).min();
@@ -181,11 +185,11 @@ fn rules(scenario: &Scenario) -> Vec<QueueRules> {
 fn publishing(scenario: &Scenario) -> Vec<Publishing> {
     let mut publishing = Vec::new();
     let mut first = 0;
-    for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
-        let by_more = |exchange: &usize| scenario.exchanges[*exchange].has_custom_routing() || routing.key.is_some();
-        let taken_by = exchange.filter(by_more).map(|exchange| {
-            scenario.matching_bindings(exchange, &scenario.routing_key(routing, *queue), &routing.headers)
-        });
+    let router = scenario.router();
+    let has_custom_routing = Vec::from_iter(scenario.exchanges.iter().map(|exchange| exchange.has_custom_routing()));
+    for group @ Publishers { count, exchange, routing, expires, delay, .. } in &scenario.publishers {
+        let by_more = exchange.is_some_and(|exchange| has_custom_routing[exchange] || routing.key.is_some());
+        let taken_by = if by_more { router.bindings_of(group) } else { None };
         let ttl_ms = expires.map(millis);
         let delay_ms = delay.map(millis);
         let has_settings = taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some();

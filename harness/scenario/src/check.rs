@@ -13,6 +13,7 @@ use std::{
 
 use warren_platform::Sabotage;
 
+pub(super) use self::fields::names_in_order;
 use super::{
     BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, DISK_MIN, DISK_UNLIMITED, DefinitionsSource, DiskSpeed, Exchange,
     Expect, Net, Publishers, Queue, QueueKind, Repro, Run, SECTOR, SPARES_MAX, Scenario, Seeds, Spread,
@@ -95,8 +96,7 @@ impl Scenario {
     /// Parses a text without reporting problems. Invalid values become placeholders, so the text should have been
     /// validated before. Returns `None` if it does not have the structure of a scenario.
     pub fn parse_unchecked(path: &str, text: &str) -> Option<Self> {
-        let checker = Checker { problems: &mut Problems::new(path, text), text, needs_clients: false };
-        Some(checker.scenario(path, toml::from_str(text).ok()?))
+        Some(Checker::new(&mut Problems::new(path, text), text, false).scenario(path, toml::from_str(text).ok()?))
     }
 
     fn read(path: &str, text: &str, clients: Clients) -> Result<Self, Vec<Problem>> {
@@ -111,7 +111,7 @@ impl Scenario {
         let limits: Vec<_> =
             limits.filter_map(|(name, at)| Some((crate::Metric::from_name(name)?, at.span.clone()))).collect();
         let needs_clients = clients != Clients::External;
-        let scenario = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
+        let scenario = Checker::new(&mut problems, text, needs_clients).scenario(path, file);
         if problems.is_empty() {
             for (metric, span) in limits {
                 expect::check_measurable(metric, &span, clients, &scenario, &mut problems);
@@ -129,9 +129,16 @@ pub(super) struct Checker<'a> {
     pub(super) problems: &'a mut Problems,
     pub(super) text: &'a str,
     pub(super) needs_clients: bool,
+    /// The index of each queue and exchange that has been read so far.
+    pub(super) queue_indexes: BTreeMap<String, usize>,
+    pub(super) exchange_indexes: BTreeMap<String, usize>,
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
+    fn new(problems: &'a mut Problems, text: &'a str, needs_clients: bool) -> Self {
+        Self { problems, text, needs_clients, queue_indexes: BTreeMap::new(), exchange_indexes: BTreeMap::new() }
+    }
+
     fn scenario(mut self, path: &str, mut file: File) -> Scenario {
         self.derive_processes_and_checks(&mut file);
         if let Field(Some(version)) = &file.version
@@ -154,23 +161,14 @@ impl Checker<'_> {
         let nodes = file.cluster.nodes.or(3).clamp(1, 7);
         let spares = file.cluster.spares.or(0).clamp(0, SPARES_MAX);
         let mut queues = self.queues(&file.queues, nodes);
-        let queue_names: Vec<&str> = queues.iter().map(|queue| queue.name.as_str()).collect();
         let roles = TargetScope { queues: &queues, nodes, spares };
-        let exchanges = self.exchanges(&file, &queue_names);
-        let publishers: Vec<Publishers> = file
-            .publishers
-            .iter()
-            .map(|table| self.publishers(&table.value, &queue_names, &exchanges, roles))
-            .collect();
-        let consumers = file
-            .consumers
-            .iter()
-            .map(|table| self.consumers(&table.value, &queue_names, roles, &file.cluster))
-            .collect();
-        let getters = file.getters.iter().map(|table| self.getters(&table.value, &queue_names, roles)).collect();
-        let lockers = file.lockers.iter().map(|table| self.lockers(&table.value, &queue_names, roles)).collect();
-        let admins =
-            file.admins.iter().map(|table| self.admins(&table.value, &queue_names, &exchanges, roles)).collect();
+        let exchanges = self.exchanges(&file);
+        let publishers: Vec<Publishers> =
+            file.publishers.iter().map(|table| self.publishers(&table.value, roles)).collect();
+        let consumers = file.consumers.iter().map(|table| self.consumers(&table.value, roles, &file.cluster)).collect();
+        let getters = file.getters.iter().map(|table| self.getters(&table.value, roles)).collect();
+        let lockers = file.lockers.iter().map(|table| self.lockers(&table.value, roles)).collect();
+        let admins = file.admins.iter().map(|table| self.admins(&table.value, roles)).collect();
         let subscribers = file.subscribers.iter().map(|table| self.subscribers(&table.value, roles)).collect();
         self.check_lock_queues(&file);
         let clients = self.client_names(&file);
@@ -341,17 +339,19 @@ impl Checker<'_> {
             let rules = self.rules(table);
             let kind = named(&table.kind, QueueKind::from_name).unwrap_or(QueueKind::Quorum);
             let group_size = if kind == QueueKind::Stream { nodes } else { group_size };
+            self.queue_indexes.entry(name.clone()).or_insert(queues.len());
             queues.push(Queue { rules, ..Queue::new(name, kind, group_size) });
         }
         queues
     }
 
-    fn exchanges(&mut self, file: &File, queues: &[&str]) -> Vec<Exchange> {
+    fn exchanges(&mut self, file: &File) -> Vec<Exchange> {
         let mut seen = BTreeMap::new();
         let mut exchanges = Vec::new();
         for At { value: table, .. } in &file.exchanges {
             self.check_unique(&mut seen, &table.name, "exchange");
-            let exchange = self.exchange(table, queues, &exchanges);
+            let exchange = self.exchange(table, &exchanges);
+            self.exchange_indexes.entry(exchange.name.clone()).or_insert(exchanges.len());
             exchanges.push(exchange);
         }
         exchanges

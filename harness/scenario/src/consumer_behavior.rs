@@ -106,13 +106,8 @@ impl OnCancel {
 }
 
 impl Checker<'_> {
-    pub(super) fn consumer_behavior(
-        &mut self,
-        table: &ConsumersTable,
-        ack: AckMode,
-        queues: &[&str],
-    ) -> ConsumerBehavior {
-        let forward = table.forward.0.is_some().then(|| self.queue(&table.forward, queues));
+    pub(super) fn consumer_behavior(&mut self, table: &ConsumersTable, ack: AckMode) -> ConsumerBehavior {
+        let forward = table.forward.0.is_some().then(|| self.queue(&table.forward));
         let ack_every = table.ack_every.or(1);
         if let Field(Some(at)) = &table.forward {
             if ack == AckMode::Auto {
@@ -191,7 +186,7 @@ impl Checker<'_> {
     }
 
     /// Validates `also` and returns the indices of the additional queues that the group consumes from.
-    pub(super) fn additional_queues(&mut self, table: &ConsumersTable, ack: AckMode, queues: &[&str]) -> Vec<usize> {
+    pub(super) fn additional_queues(&mut self, table: &ConsumersTable, ack: AckMode) -> Vec<usize> {
         let own = table.queue.0.as_ref().map(|at| &at.value);
         let mut known: Vec<&String> = own.into_iter().collect();
         for at in &table.also {
@@ -208,7 +203,7 @@ impl Checker<'_> {
             let message = "`also` requires manual acks, because the queues share a prefetch limit";
             self.problems.add(&at.span, message, "the ack mode is auto", Some(help));
         }
-        table.also.iter().map(|at| self.queue(&Field(Some(at.clone())), queues)).collect()
+        table.also.iter().map(|at| self.queue(&Field(Some(at.clone())))).collect()
     }
 
     fn interval(&mut self, field: &Field<DurationRangeText>) -> Option<Spread<Duration>> {

@@ -18,7 +18,7 @@ impl Scenario {
 }
 
 impl Checker<'_> {
-    pub(super) fn lockers(&mut self, table: &LockersTable, queues: &[&str], roles: TargetScope<'_>) -> Lockers {
+    pub(super) fn lockers(&mut self, table: &LockersTable, roles: TargetScope<'_>) -> Lockers {
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
         let hour = Duration::from_secs(3_600);
         let take =
@@ -37,7 +37,7 @@ impl Checker<'_> {
         Lockers {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(3),
-            queue: self.queue(&table.queue, queues),
+            queue: self.queue(&table.queue),
             take: take.unwrap_or(AcquireMode::Get),
             hold: self.duration_range(&table.hold, millis(100, 500), Duration::ZERO..=hour),
             // Without a delay between gets, one locker would starve the others.

@@ -6,20 +6,24 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Invariant, Publishers, QueueKind, Scenario};
+use crate::{Invariant, Publishers, QueueKind, Router, Scenario};
 
 const NORMAL_MAX: u8 = 4;
 
 impl Scenario {
     /// Returns the priority of the group's messages. The clients and the checkers both use it.
     pub fn published_priority(&self, group: &Publishers) -> u8 {
-        if group.priority == 0 || self.tests_quorum_levels() || !self.reaches_queue_with_levels(group) {
+        if group.priority == 0 || self.tests_quorum_levels() {
+            return group.priority;
+        }
+        let router = self.router();
+        if !self.reaches_queue_with_levels(&router, group) {
             return group.priority;
         }
 
         let higher = self.publishers.iter().filter(|other| other.priority > group.priority);
         let higher: BTreeSet<u8> =
-            higher.filter(|other| self.reaches_queue_with_levels(other)).map(|other| other.priority).collect();
+            higher.filter(|other| self.reaches_queue_with_levels(&router, other)).map(|other| other.priority).collect();
         group.priority.min(NORMAL_MAX.saturating_sub(higher.len() as u8))
     }
 
@@ -29,9 +33,9 @@ impl Scenario {
     }
 
     /// Returns whether the group's messages can get into such a queue, also as dead letters.
-    fn reaches_queue_with_levels(&self, group: &Publishers) -> bool {
+    fn reaches_queue_with_levels(&self, router: &Router<'_>, group: &Publishers) -> bool {
         let mut reached = BTreeSet::new();
-        let mut next = self.queues_of(group);
+        let mut next = self.queues_of(router, group);
         while let Some(index) = next.pop() {
             if reached.insert(index) {
                 next.extend(self.queues[index].rules.letter_queues().map(|queue| queue.0 as usize));
@@ -44,11 +48,9 @@ impl Scenario {
     }
 
     /// Returns the queues to which the group's messages can be routed.
-    pub(crate) fn queues_of(&self, group: &Publishers) -> Vec<usize> {
+    fn queues_of(&self, router: &Router<'_>, group: &Publishers) -> Vec<usize> {
         let mut queues = vec![group.queue];
-        if let Some(exchange) = group.exchange {
-            let key = self.routing_key(&group.routing, group.queue);
-            let bindings = self.matching_bindings(exchange, &key, &group.routing.headers);
+        if let Some(bindings) = router.bindings_of(group) {
             queues.extend(bindings.into_iter().map(|(queue, _)| queue.0 as usize));
 
             // An admin can bind a further queue during the run.

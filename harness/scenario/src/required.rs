@@ -32,13 +32,14 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
     let used = scenario.published_to();
     let rules = |holds: &dyn Fn(&QueueRules) -> bool| used.iter().any(|queue| holds(&scenario.queues[*queue].rules));
     let in_order = || scenario.publishers.iter().filter(|group| group.delay.is_none() && is_fifo(group.queue));
+    let router = scenario.router();
     let rejects = manual().any(|consumers| {
         let rules = &scenario.queues[consumers.queue].rules;
         // If poison messages are dropped later, only a direct step to another queue can be checked.
         let is_direct = rules.letter_exchange.is_none()
             && !rules.by_policy
             && rules.dead_letters.is_some_and(|to| to.0 as usize != consumers.queue);
-        let shows_poison = consumers.poison > 0.0 && (is_direct || scenario.dead_end(consumers.queue, false).is_none());
+        let shows_poison = consumers.poison > 0.0 && (is_direct || router.dead_end(consumers.queue, false).is_none());
         rules.dead_letters.is_some() && (consumers.reject > 0.0 || shows_poison)
     });
     Invariant::ALL

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{AckMode, QueueKind, Scenario, findings::FindingName};
+use super::{AckMode, QueueKind, Router, Scenario, findings::FindingName};
 
 /// One setting that loses messages.
 pub struct Risk {
@@ -16,57 +16,6 @@ pub struct Risk {
 impl Scenario {
     pub fn risks(&self) -> Vec<Risk> {
         self.fragile_queues().into_iter().chain(self.automatic_acks()).chain(self.discarding_queues()).collect()
-    }
-
-    /// Why a message that `queue` dead-letters may be discarded, with the remedy. `None` if another queue keeps it.
-    pub fn dead_end(&self, queue: usize, is_rejected: bool) -> Option<String> {
-        self.dead_end_after(&[queue], is_rejected, &mut BTreeSet::new())
-    }
-
-    /// Follows the dead letters of the last queue of `path`. No dead end lies behind the queues in `safe`.
-    fn dead_end_after(&self, path: &[usize], is_rejected: bool, safe: &mut BTreeSet<usize>) -> Option<String> {
-        let last = path[path.len() - 1];
-        let name = &self.queues[last].name;
-        let rules = &self.queues[last].rules;
-
-        let targets = match (rules.dead_letters, &rules.letter_exchange) {
-            (Some(next), _) => vec![next],
-            (None, None) => return Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
-            (None, Some(exchange)) => match self.targets_of_all_dead_letters(last) {
-                Some(targets) => Vec::from_iter(targets),
-                None => {
-                    return Some(format!(
-                        "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
-                         a queue"
-                    ));
-                }
-            },
-        };
-
-        for next in targets.into_iter().map(|next| next.0 as usize) {
-            let is_retried = is_rejected && next == path[0];
-            if is_retried || safe.contains(&next) {
-                continue;
-            }
-
-            let path_to_next = [path, &[next]].concat();
-            if path.contains(&next) {
-                let names: Vec<&str> = path_to_next.iter().map(|at| self.queues[*at].name.as_str()).collect();
-                return Some(format!(
-                    "The broker drops a message that completes the dead-letter cycle {} without a reject. Send dead \
-                     letters to a queue outside the cycle",
-                    names.join(" -> ")
-                ));
-            }
-
-            if self.queues[next].rules.drop_unseen()
-                && let Some(why) = self.dead_end_after(&path_to_next, is_rejected, safe)
-            {
-                return Some(why);
-            }
-            safe.insert(next);
-        }
-        None
     }
 
     fn fragile_queues(&self) -> Vec<Risk> {
@@ -139,6 +88,8 @@ impl Scenario {
         expiring.lockers.clear();
         let expiring = expiring.published_to();
         let published = self.published_to();
+        let router = self.router();
+
         let mut risks = Vec::new();
         for index in self.reached_queues() {
             let name = &self.queues[index].name;
@@ -159,7 +110,7 @@ impl Scenario {
                 (expires, FindingName::Drops.name(), "expired messages", false),
                 (overflows, FindingName::Drops.name(), "messages over the length limit", false),
             ] {
-                if applies && let Some(why) = self.dead_end(index, is_rejected) {
+                if applies && let Some(why) = router.dead_end(index, is_rejected) {
                     let explanation = format!("`{name}` can drop {messages}. {why}.");
                     risks.push(Risk { finding, explanation, is_certain: false });
                 }
@@ -177,5 +128,64 @@ impl Scenario {
             left.extend(next.filter(|next| reached.insert(*next)));
         }
         reached
+    }
+}
+
+impl Router<'_> {
+    /// Why a message that `queue` dead-letters may be discarded, with the remedy. `None` if another queue keeps it.
+    pub fn dead_end(&self, queue: usize, is_rejected: bool) -> Option<String> {
+        self.dead_end_after(&[queue], is_rejected, &mut BTreeSet::new())
+    }
+
+    /// Follows the dead letters of the last queue of `path`. No dead end lies behind the queues in `safe`.
+    fn dead_end_after(&self, path: &[usize], is_rejected: bool, safe: &mut BTreeSet<usize>) -> Option<String> {
+        let last = path[path.len() - 1];
+        let name = &self.scenario.queues[last].name;
+        let rules = &self.scenario.queues[last].rules;
+
+        let targets = match (rules.dead_letters, &rules.letter_exchange) {
+            (Some(next), _) => vec![next],
+            (None, None) => {
+                // A table in the scenario would replace the imported queue, and so remove its limits.
+                let is_imported = self.scenario.queues[last].exported.is_some();
+                let remedy =
+                    if is_imported { "Add a `dead-letter-exchange` to its policy" } else { "Set `dead-letters` on it" };
+                return Some(format!("`{name}` has no dead-letter queue. {remedy}"));
+            }
+            (None, Some(exchange)) => match self.letters_of(last) {
+                Some((targets, None)) => Vec::from_iter(targets),
+                _ => {
+                    return Some(format!(
+                        "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
+                         a queue"
+                    ));
+                }
+            },
+        };
+
+        for next in targets.into_iter().map(|next| next.0 as usize) {
+            let is_retried = is_rejected && next == path[0];
+            if is_retried || safe.contains(&next) {
+                continue;
+            }
+
+            let path_to_next = [path, &[next]].concat();
+            if path.contains(&next) {
+                let names: Vec<&str> = path_to_next.iter().map(|at| self.scenario.queues[*at].name.as_str()).collect();
+                return Some(format!(
+                    "The broker drops a message that completes the dead-letter cycle {} without a reject. Send dead \
+                     letters to a queue outside the cycle",
+                    names.join(" -> ")
+                ));
+            }
+
+            if self.scenario.queues[next].rules.drop_unseen()
+                && let Some(why) = self.dead_end_after(&path_to_next, is_rejected, safe)
+            {
+                return Some(why);
+            }
+            safe.insert(next);
+        }
+        None
     }
 }

@@ -1,12 +1,11 @@
-//! A minimal reference implementation of AMQP routing for a scenario's exchanges.
+//! A scenario's exchanges, and which messages match a binding.
 //!
-//! The checkers compare the broker with this router. It is therefore written independently, from the AMQP
-//! specification, and tests every binding in turn.
+//! The checkers compare the broker with these rules. They are therefore written independently of Warren, from the AMQP
+//! specification.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use amq_protocol::types::{AMQPValue, FieldTable};
-use ferret_events::QueueId;
 pub use warren_protocol::ExchangeKind;
 
 use super::{Queue, Scenario};
@@ -89,7 +88,7 @@ impl Binding {
         table
     }
 
-    fn matches_message(
+    pub(crate) fn matches_message(
         &self,
         kind: ExchangeKind,
         queues: &[Queue],
@@ -160,47 +159,6 @@ impl Exchange {
 }
 
 impl Scenario {
-    /// Returns the bindings of `exchange` that match a message. Each is identified by its queue and its index among
-    /// that queue's bindings.
-    pub fn matching_bindings(
-        &self,
-        exchange: usize,
-        key: &str,
-        headers: &BTreeMap<String, String>,
-    ) -> Vec<(QueueId, u16)> {
-        let exchange = &self.exchanges[exchange];
-        // Caches the queues that the message reaches through each downstream exchange.
-        let mut downstream: BTreeMap<usize, BTreeSet<QueueId>> = BTreeMap::new();
-        let mut reaches = |next: usize, queue: QueueId| {
-            let matched =
-                || self.matching_bindings(next, key, headers).into_iter().map(|(to, _)| to).collect::<BTreeSet<_>>();
-            downstream.entry(next).or_insert_with(matched).contains(&queue)
-        };
-        let mut is_matched = false;
-        let mut matched = Vec::new();
-        let mut alternates = Vec::new();
-        for (binding, number) in exchange.numbered() {
-            let here = (QueueId(binding.queue as u32), number);
-            if binding.way == BindingPath::Alternate {
-                alternates.push(here);
-            } else if binding.matches_message(exchange.kind, &self.queues, key, headers) {
-                is_matched = true;
-                let arrives = match binding.way {
-                    BindingPath::Exchange(next) => reaches(next, here.0),
-                    _ => true,
-                };
-                matched.extend(arrives.then_some(here));
-            }
-        }
-        match exchange.alternate {
-            Some(next) if !is_matched => {
-                alternates.retain(|(queue, _)| reaches(next, *queue));
-                alternates
-            }
-            _ => matched,
-        }
-    }
-
     /// Returns an exchange that would divert the messages for `queue` to its alternate exchange if the queue were
     /// deleted.
     pub(crate) fn exchange_with_alternate_for(&self, queue: usize) -> Option<&Exchange> {
@@ -248,36 +206,6 @@ mod tests {
         ] {
             assert_eq!(matches(pattern, key), matched, "{pattern} and {key}");
         }
-    }
-
-    #[test]
-    fn messages_follow_exchange_bindings_and_fall_back_to_the_alternate() {
-        let text = r##"
-            version = 1
-            name = "ways"
-            run = { duration = "1s" }
-            cluster = { nodes = 1 }
-            queues = [{ name = "all" }, { name = "eu" }, { name = "rest" }]
-            publishers = [{ name = "shop", queue = "eu", exchange = "front", key = "order.eu", rate = 1 }]
-            exchanges = [
-                { name = "archive", type = "fanout", queues = ["all", "rest"] },
-                { name = "regions", type = "topic", bindings = [{ queue = "eu", key = "#.eu" }] },
-                { name = "lost", type = "fanout", queues = ["rest"] },
-                { name = "front", type = "topic", alternate = "lost", bindings = [
-                    { exchange = "regions", key = "order.*" }, { exchange = "archive", key = "#.all" },
-                ] },
-            ]
-        "##;
-        let scenario = Scenario::parse("ways.toml", text).expect("the scenario is valid");
-        let to = |key: &str| {
-            let matched = scenario.matching_bindings(3, key, &BTreeMap::new());
-            matched.iter().map(|(queue, _)| scenario.queues[queue.0 as usize].name.as_str()).collect::<Vec<_>>()
-        };
-        assert_eq!(to("order.eu"), ["eu"]);
-        assert_eq!(to("order.all"), ["all", "rest"]);
-        // A binding matches, so the alternate exchange is not used. The downstream exchange has no matching binding.
-        assert!(to("order.us").is_empty());
-        assert_eq!(to("refund.us"), ["rest"]);
     }
 
     #[test]

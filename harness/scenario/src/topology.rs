@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use super::{
     Admins, Binding, BindingPath, ConsumerBehavior, Exchange, ExchangeKind, Publishers, Request, Routing, Scenario,
-    check::{Checker, named},
+    check::{Checker, named, names_in_order},
     file::{AdminsTable, BindingTable, ClusterTable, ExchangeTable, PublishersTable},
     target::TargetScope,
     values::{At, DurationText, Field},
@@ -43,7 +43,7 @@ pub(super) fn builtin_exchange_kind(name: &str) -> Option<ExchangeKind> {
 impl Checker<'_> {
     /// Validates an exchange. `earlier` holds the exchanges defined before it, which are the only ones that it may
     /// route to.
-    pub(super) fn exchange(&mut self, table: &ExchangeTable, queues: &[&str], earlier: &[Exchange]) -> Exchange {
+    pub(super) fn exchange(&mut self, table: &ExchangeTable, earlier: &[Exchange]) -> Exchange {
         let name = self.amqp_name(&table.name, "an exchange");
         let kind = named(&table.kind, |name| ExchangeKind::from_name(name).ok()).unwrap_or(ExchangeKind::Direct);
         if name.starts_with("amq.")
@@ -59,10 +59,10 @@ impl Checker<'_> {
             };
             self.problems.add(&at.span, message, "the prefix `amq.` is reserved for built-in exchanges", Some(help));
         }
-        let plain = table.queues.iter().map(|at| Binding::of(self.queue(&Field(Some(at.clone())), queues)));
+        let plain = table.queues.iter().map(|at| Binding::of(self.queue(&Field(Some(at.clone())))));
         let mut bindings: Vec<Binding> = plain.collect();
         for table in &table.bindings {
-            let binding = self.binding(table, kind, queues);
+            let binding = self.binding(table, kind);
             match &table.value.exchange {
                 Field(None) => bindings.push(binding),
                 next @ Field(Some(_)) => {
@@ -93,7 +93,7 @@ impl Checker<'_> {
         earlier: &[Exchange],
     ) -> Option<(usize, BTreeSet<usize>)> {
         let Field(Some(at)) = field else { return None };
-        let Some(next) = earlier.iter().position(|exchange| exchange.name == at.value) else {
+        let Some(next) = self.exchange_indexes.get(&at.value).copied() else {
             let message = format!("no exchange `{}` is defined before this one", at.value);
             let help = "define a destination exchange before any exchange that routes to it";
             self.problems.add(&at.span, message, "not defined yet", Some(help.to_owned()));
@@ -108,7 +108,7 @@ impl Checker<'_> {
         Some((next, reached))
     }
 
-    fn binding(&mut self, table: &At<BindingTable>, kind: ExchangeKind, queues: &[&str]) -> Binding {
+    fn binding(&mut self, table: &At<BindingTable>, kind: ExchangeKind) -> Binding {
         let At { value: BindingTable { queue, exchange, key, headers, matching }, span } = table;
         let by_headers = kind == ExchangeKind::Headers;
         let matches_headers = !headers.is_empty() || matching.0.is_some();
@@ -148,7 +148,7 @@ impl Checker<'_> {
         };
         let wanted = Routing { key, headers: headers.clone() };
         let any = matching.0.as_ref().is_some_and(|at| at.value.text == "any");
-        Binding { queue: self.queue(queue, queues), wanted, any, way: BindingPath::Straight }
+        Binding { queue: self.queue(queue), wanted, any, way: BindingPath::Straight }
     }
 
     /// Returns the routing key and headers of a publisher group, and reports options that conflict with them.
@@ -173,6 +173,7 @@ impl Checker<'_> {
 
     /// Reports publishers whose messages cannot reach their queue before the final drain ends.
     pub(super) fn check_publisher_routes(&mut self, tables: &[At<PublishersTable>], scenario: &Scenario) {
+        let router = scenario.router();
         for (At { value: table, span }, group) in tables.iter().zip(&scenario.publishers) {
             let Publishers { queue, exchange, routing, delay, .. } = group;
             let index = exchange.unwrap_or_default();
@@ -210,7 +211,7 @@ impl Checker<'_> {
                 continue;
             };
             let key = scenario.routing_key(routing, *queue);
-            let reached = scenario.matching_bindings(index, &key, &routing.headers);
+            let reached = router.matching_bindings(index, &key, &routing.headers);
             if !reached.iter().any(|(of, _)| of.0 as usize == *queue) {
                 let what = match exchange.kind {
                     ExchangeKind::Headers => "these headers".to_owned(),
@@ -272,16 +273,10 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn admins(
-        &mut self,
-        table: &AdminsTable,
-        queues: &[&str],
-        exchanges: &[Exchange],
-        roles: TargetScope<'_>,
-    ) -> Admins {
+    pub(super) fn admins(&mut self, table: &AdminsTable, roles: TargetScope<'_>) -> Admins {
         let requests: Vec<Request> =
             table.requests.iter().filter_map(|at| Request::from_name(&at.value.text)).collect();
-        let exchange = self.exchange_named(&table.exchange, exchanges);
+        let exchange = self.exchange_named(&table.exchange);
         if table.exchange.0.is_none() {
             let binding =
                 table.requests.iter().find(|at| Request::from_name(&at.value.text).is_some_and(Request::binds));
@@ -294,7 +289,7 @@ impl Checker<'_> {
         Admins {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
-            queue: self.queue(&table.queue, queues),
+            queue: self.queue(&table.queue),
             exchange,
             rate: self.rate(&table.rate),
             requests,
@@ -303,11 +298,11 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn exchange_named(&mut self, field: &Field<String>, exchanges: &[Exchange]) -> Option<usize> {
+    pub(super) fn exchange_named(&mut self, field: &Field<String>) -> Option<usize> {
         let Field(Some(at)) = field else { return None };
-        let names: Vec<&str> = exchanges.iter().map(|exchange| exchange.name.as_str()).collect();
-        let found = names.iter().position(|name| *name == at.value);
+        let found = self.exchange_indexes.get(&at.value).copied();
         if found.is_none() {
+            let names = names_in_order(&self.exchange_indexes);
             let help = match names.is_empty() {
                 true => format!("add `[[exchanges]]` with `name = \"{}\"`", at.value),
                 false => super::suggestion(&at.value, &names),

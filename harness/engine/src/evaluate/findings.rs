@@ -4,7 +4,7 @@ use ferret_check::{DiscardCause, Discards};
 use ferret_events::{History, QueueId};
 use ferret_record::{ByEvidence, ByWord, Excuse, InvariantResult, grouped, how_to_accept};
 use ferret_scenario::{
-    Scenario,
+    Router, Scenario,
     findings::{FindingName, Severity},
 };
 
@@ -71,10 +71,11 @@ fn of_drawn_clients(scenario: &Scenario) -> Option<Excuse> {
 
 /// Adds the discarded messages that belong to the finding `result`.
 fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, discards: &Discards) -> InvariantResult {
+    let router = scenario.router();
     let dead_end = |&(QueueId(queue), cause): &(QueueId, DiscardCause)| {
         let is_relevant = (cause == DiscardCause::DeliveryLimit) == (result.name == FindingName::Poison);
         let name = &scenario.queues.get(queue as usize).filter(|_| is_relevant)?.name;
-        Some((name, why_not_kept(scenario, queue as usize, cause)))
+        Some((name, why_not_kept(scenario, &router, queue as usize, cause)))
     };
     let mut total = 0;
     let mut unaccepted = Vec::new();
@@ -124,7 +125,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
 }
 
 /// Returns why no other queue got the messages that `queue` has discarded, and what to change.
-fn why_not_kept(scenario: &Scenario, queue: usize, cause: DiscardCause) -> String {
+fn why_not_kept(scenario: &Scenario, router: &Router<'_>, queue: usize, cause: DiscardCause) -> String {
     let name = &scenario.queues[queue].name;
     let rules = &scenario.queues[queue].rules;
     if cause == DiscardCause::Overflow && rules.refuses && !rules.forwards_refused {
@@ -134,7 +135,7 @@ fn why_not_kept(scenario: &Scenario, queue: usize, cause: DiscardCause) -> Strin
         );
     }
 
-    let dead_end = scenario.dead_end(queue, cause == DiscardCause::Rejected);
+    let dead_end = router.dead_end(queue, cause == DiscardCause::Rejected);
     dead_end.unwrap_or_else(|| format!("The dead letters of `{name}` had no route at that time"))
 }
 

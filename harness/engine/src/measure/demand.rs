@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::{QueueId, nanos};
 use ferret_record::Service;
-use ferret_scenario::{AcquireMode, Placement, Publishers, Queue, QueueKind, Scenario, Target};
+use ferret_scenario::{AcquireMode, Placement, Publishers, Queue, QueueKind, Router, Scenario, Target};
 use warren_platform::NodeId;
 
 use crate::{clients::ramped_interval, queue_id};
@@ -83,6 +83,7 @@ impl Schedule {
 
 impl Demand {
     pub fn of_builtin_clients(scenario: &Scenario) -> Self {
+        let router = scenario.router();
         let mut clients = Vec::new();
         let mut add = |count: u32, wants: Wants, until: Option<Duration>, placement: Placement| {
             let node = if let Placement::At(Target::Node(node)) = placement { Some(node) } else { None };
@@ -93,7 +94,7 @@ impl Demand {
 
         // The order is that of `client_roles`.
         for group in &scenario.publishers {
-            add(group.count, Wants::Publishes(publishing(scenario, group)), group.until, group.node);
+            add(group.count, Wants::Publishes(publishing(scenario, &router, group)), group.until, group.node);
         }
         for group in &scenario.consumers {
             let queues = [group.queue].into_iter().chain(group.also.iter().copied()).map(queue_id).collect();
@@ -187,12 +188,10 @@ impl Demand {
     }
 }
 
-fn publishing(scenario: &Scenario, group: &Publishers) -> Publishing {
+fn publishing(scenario: &Scenario, router: &Router<'_>, group: &Publishers) -> Publishing {
     let queue = queue_id(group.queue);
     let mut targets = vec![queue];
-    if let Some(exchange) = group.exchange {
-        let key = scenario.routing_key(&group.routing, group.queue);
-        let bindings = scenario.matching_bindings(exchange, &key, &group.routing.headers);
+    if let Some(bindings) = router.bindings_of(group) {
         let queues: BTreeSet<QueueId> = bindings.into_iter().map(|(queue, _)| queue).collect();
         targets = queues.into_iter().collect();
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{Checker, IN_FLIGHT, NO_CLIENTS, PREFETCH};
 use crate::{
-    AckMode, Consumers, Exchange, Getters, Publishers, QueueKind, SimulatedBroker, Spread,
+    AckMode, Consumers, Getters, Publishers, QueueKind, SimulatedBroker, Spread,
     file::{ClusterTable, ConsumersTable, File, GettersTable, PublishersTable},
     target::TargetScope,
     values::{Field, Name},
@@ -14,19 +14,13 @@ use crate::{
 const CLIENTS_MAX: u32 = 20_000;
 
 impl Checker<'_> {
-    pub(super) fn publishers(
-        &mut self,
-        table: &PublishersTable,
-        queues: &[&str],
-        exchanges: &[Exchange],
-        roles: TargetScope<'_>,
-    ) -> Publishers {
+    pub(super) fn publishers(&mut self, table: &PublishersTable, roles: TargetScope<'_>) -> Publishers {
         let hour = Duration::from_secs(3_600);
         Publishers {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
-            queue: self.queue(&table.queue, queues),
-            exchange: self.exchange_named(&table.exchange, exchanges),
+            queue: self.queue(&table.queue),
+            exchange: self.exchange_named(&table.exchange),
             routing: self.routing(table),
             expires: self.optional_duration(&table.expires, Duration::from_millis(10)..=hour),
             delay: self.optional_duration(&table.delay, Duration::from_millis(1)..=hour),
@@ -53,7 +47,6 @@ impl Checker<'_> {
     pub(super) fn consumers(
         &mut self,
         table: &ConsumersTable,
-        queues: &[&str],
         roles: TargetScope<'_>,
         cluster: &ClusterTable,
     ) -> Consumers {
@@ -74,7 +67,7 @@ impl Checker<'_> {
             }
         }
         let longest = Duration::ZERO..=Duration::from_secs(3_600);
-        let queue = self.queue(&table.queue, queues);
+        let queue = self.queue(&table.queue);
         let keeps_default_limit =
             cluster.broker.name() == Some(SimulatedBroker::RABBITMQ) && cluster.rabbitmq_defaults.or(true);
         let limited = roles.queues.get(queue).is_some_and(|queue| {
@@ -93,17 +86,17 @@ impl Checker<'_> {
             poison: self.poison(table, limited),
             until: self.load_offset(&table.until),
             channels: table.channels.or(1),
-            also: self.additional_queues(table, ack, queues),
-            habits: self.consumer_behavior(table, ack, queues),
+            also: self.additional_queues(table, ack),
+            habits: self.consumer_behavior(table, ack),
             node: self.placement(&table.node, roles),
         }
     }
 
-    pub(super) fn getters(&mut self, table: &GettersTable, queues: &[&str], roles: TargetScope<'_>) -> Getters {
+    pub(super) fn getters(&mut self, table: &GettersTable, roles: TargetScope<'_>) -> Getters {
         Getters {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
-            queue: self.queue(&table.queue, queues),
+            queue: self.queue(&table.queue),
             declare: table.declare.or(true),
             rate: self.rate(&table.rate),
             ack: ack_mode(&table.ack),

@@ -49,10 +49,10 @@ impl Checker<'_> {
         at.value.clone()
     }
 
-    pub(crate) fn check_unique(&mut self, seen: &mut BTreeMap<String, u32>, field: &Field<String>, what: &str) {
+    pub(crate) fn check_unique(&mut self, seen: &mut BTreeMap<String, usize>, field: &Field<String>, what: &str) {
         let Field(Some(at)) = field else { return };
-        let line = line_of(self.text, at.span.start);
-        if let Some(first) = seen.insert(at.value.clone(), line) {
+        if let Some(offset) = seen.insert(at.value.clone(), at.span.start) {
+            let first = line_of(self.text, offset);
             let message = format!("there are two {what}s called `{}`", at.value);
             let help = format!("the first is in line {first}; choose another name here");
             self.problems.add(
@@ -64,10 +64,10 @@ impl Checker<'_> {
         }
     }
 
-    pub(crate) fn queue(&mut self, field: &Field<String>, queues: &[&str]) -> usize {
+    pub(crate) fn queue(&mut self, field: &Field<String>) -> usize {
         let Field(Some(at)) = field else { return 0 };
-        queues.iter().position(|name| *name == at.value).unwrap_or_else(|| {
-            let help = crate::text::problem::suggestion(&at.value, queues);
+        self.queue_indexes.get(&at.value).copied().unwrap_or_else(|| {
+            let help = crate::text::problem::suggestion(&at.value, &names_in_order(&self.queue_indexes));
             self.problems.add(&at.span, format!("unknown queue `{}`", at.value), "no such `[[queues]]`", Some(help));
             0
         })
@@ -158,4 +158,11 @@ impl Checker<'_> {
     pub(crate) fn report_invalid(&mut self, span: &Range<usize>, message: &str, error: ValueError) {
         self.problems.add(span, message, error.label, Some(error.help));
     }
+}
+
+/// Returns the names of an index in the order of the file.
+pub(crate) fn names_in_order(indexes: &BTreeMap<String, usize>) -> Vec<&str> {
+    let mut names = Vec::from_iter(indexes.keys().map(String::as_str));
+    names.sort_by_key(|name| indexes[*name]);
+    names
 }

@@ -1,6 +1,9 @@
 //! Reads one virtual host from a JSON definitions file and applies its policies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde_json::Value as Json;
 
@@ -8,6 +11,7 @@ use super::{
     RunSettings,
     convert::Converter,
     left_out,
+    routes::RouteIndex,
     source::cluster_export,
     tables::{Table, Tables},
 };
@@ -77,6 +81,7 @@ pub(super) struct VhostDefinitions {
     pub(super) exchanges: BTreeMap<String, Json>,
     /// The bindings, keyed by source exchange.
     pub(super) bindings: BTreeMap<String, Vec<Json>>,
+    pub(super) route_index: OnceCell<RouteIndex>,
     policies: Policies,
     /// See [`left_out::of_vhost`].
     pub(super) left_out: Vec<String>,
@@ -137,6 +142,7 @@ impl VhostDefinitions {
             queues: by_name("queues"),
             exchanges: by_name("exchanges"),
             bindings,
+            route_index: OnceCell::new(),
             policies: Policies::read(json),
             left_out: left_out::of_vhost(json, vhost),
         };

@@ -27,6 +27,8 @@ pub(super) struct Converter<'a> {
     /// Maps `(is_queue, name)` to whether its conversion is complete. Reaching an incomplete exchange again means that
     /// there is a cycle.
     visited: BTreeMap<(bool, String), bool>,
+    /// Whether each converted exchange has kept a binding.
+    has_bindings: BTreeMap<String, bool>,
     /// The keys of `visited` in insertion order, for rollback.
     order: Vec<(bool, String)>,
     /// Dead-letter exchanges still to convert. They can be deferred because their position in the file does not matter.
@@ -36,8 +38,16 @@ pub(super) struct Converter<'a> {
 impl<'a> Converter<'a> {
     pub(super) fn new(broker: &'a VhostDefinitions, mentions: &'a Mentions, setting: &'a RunSettings) -> Self {
         let tables = Tables { left_out: broker.left_out.clone(), ..Tables::default() };
-        let made = BTreeMap::new();
-        Self { broker, mentions, setting, tables, visited: made, order: Vec::new(), deferred: Vec::new() }
+        Self {
+            broker,
+            mentions,
+            setting,
+            tables,
+            visited: BTreeMap::new(),
+            has_bindings: BTreeMap::new(),
+            order: Vec::new(),
+            deferred: Vec::new(),
+        }
     }
 
     pub(super) fn finish(mut self, queues: &[&String], exchanges: &[&String]) -> Tables {
@@ -45,6 +55,11 @@ impl<'a> Converter<'a> {
         exchanges.iter().for_each(|exchange| self.add_exchange(exchange));
         while let Some(exchange) = self.deferred.pop() {
             self.add_exchange(&exchange);
+        }
+
+        for name in self.mentions.queues.iter().filter(|name| self.broker.queues.contains_key(*name)) {
+            let entry = format!("the arguments and policies of the queue `{name}`: `[[queues]]` replaces it");
+            self.tables.left_out.push(entry);
         }
         self.tables
     }
@@ -281,21 +296,14 @@ impl<'a> Converter<'a> {
             table.put("bindings", format!("[{}]", bindings.join(", ")));
         }
         self.visited.insert((false, name.to_owned()), true);
+        self.has_bindings.insert(name.to_owned(), !bindings.is_empty());
         self.tables.exchanges.push(table);
     }
 
     /// Returns whether the exchange has a route to a queue of the scenario.
     fn reaches_queue(&self, exchange: &str) -> bool {
-        let leads = |binding: &Json| {
-            let to = binding["destination"].as_str().unwrap_or_default();
-            match binding["destination_type"] == "exchange" {
-                true => self.reaches_queue(to),
-                false => self.mentions.queues.contains(to) || self.visited.contains_key(&(true, to.to_owned())),
-            }
-        };
         self.mentions.exchanges.contains(exchange)
-            || self.visited.get(&(false, exchange.to_owned())) == Some(&true)
-                && self.broker.bindings.get(exchange).into_iter().flatten().any(leads)
+            || self.visited.get(&(false, exchange.to_owned())) == Some(&true) && self.has_bindings[exchange]
     }
 
     /// Converts a binding of the exchange `source` to an inline TOML table. Returns `None` if it reaches no queue.

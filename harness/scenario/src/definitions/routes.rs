@@ -12,7 +12,44 @@ pub(super) struct PublishRoute<'a> {
     pub(super) headers: BTreeMap<String, String>,
 }
 
+/// The bindings and the dead-letter settings, for the questions that are asked about every queue.
+#[derive(Default)]
+pub(super) struct RouteIndex {
+    /// The source and the key of each binding, by its destination.
+    inbound: BTreeMap<String, Vec<(String, Option<String>)>>,
+    /// The keys of each exchange's bindings.
+    binding_keys: BTreeMap<String, BTreeSet<String>>,
+    /// The `x-dead-letter-routing-key` of the queues that use each dead-letter exchange.
+    letter_keys: BTreeMap<String, BTreeSet<Option<String>>>,
+}
+
+impl RouteIndex {
+    fn new(definitions: &VhostDefinitions) -> Self {
+        let mut index = Self::default();
+        for (source, bindings) in &definitions.bindings {
+            for binding in bindings {
+                let destination = binding["destination"].as_str().unwrap_or_default().to_owned();
+                let key = binding["routing_key"].as_str().map(str::to_owned);
+                index.binding_keys.entry(source.clone()).or_default().extend(key.clone());
+                index.inbound.entry(destination).or_default().push((source.clone(), key));
+            }
+        }
+
+        for item in definitions.queues.values() {
+            let (arguments, _) = definitions.queue_arguments(item);
+            let Some(exchange) = text(&arguments, "x-dead-letter-exchange") else { continue };
+            let key = text(&arguments, "x-dead-letter-routing-key").map(str::to_owned);
+            index.letter_keys.entry(exchange.to_owned()).or_default().insert(key);
+        }
+        index
+    }
+}
+
 impl VhostDefinitions {
+    fn index(&self) -> &RouteIndex {
+        self.route_index.get_or_init(|| RouteIndex::new(self))
+    }
+
     /// Returns a route to `queue` through an exchange that clients can publish to.
     pub(super) fn route_to(&self, queue: &str) -> Option<PublishRoute<'_>> {
         let is_open = |exchange: &str| self.exchanges.get(exchange).is_some_and(|it| it["internal"] != true);
@@ -73,35 +110,32 @@ impl VhostDefinitions {
         }
         // Without a dead-letter routing key, messages keep their original key. That key is known only for direct
         // exchanges.
-        let incoming = self.bindings.iter().flat_map(|(from, all)| all.iter().map(move |binding| (from, binding)));
-        let incoming = incoming.filter(|(_, binding)| binding["destination"] == queue);
+        let incoming = self.index().inbound.get(queue).into_iter().flatten();
         let keys: Option<Vec<&str>> = match key {
             Some(key) => Some(vec![key]),
             None => incoming
-                .map(|(from, binding)| {
+                .map(|(from, key)| {
                     let is_direct = self.exchanges.get(from).is_some_and(|from| from["type"] == "direct");
-                    binding["routing_key"].as_str().filter(|_| is_direct)
+                    if is_direct { key.as_deref() } else { None }
                 })
                 .chain([Some(queue)])
                 .collect(),
         };
         let keys = keys?;
-        let fits = bindings.iter().any(|it| it["routing_key"].as_str().is_some_and(|key| keys.contains(&key)));
+        let fits = keys.iter().any(|key| self.index().binding_keys[exchange].contains(*key));
         (!fits).then(|| format!("nothing is bound to the exchange `{exchange}` with the key {}", keys.join(" or ")))
     }
 
     /// Returns the dead-letter targets that are either delay queues or final destinations.
     pub(super) fn dead_letter_queues(&self) -> BTreeSet<&str> {
         let mut found = BTreeSet::new();
-        for item in self.queues.values() {
-            let (arguments, _) = self.queue_arguments(item);
-            match (text(&arguments, "x-dead-letter-exchange"), text(&arguments, "x-dead-letter-routing-key")) {
-                (Some(""), Some(key)) => found.extend(self.queues.get_key_value(key).map(|(name, _)| name.as_str())),
-                (Some(exchange), _) => {
-                    let bindings = self.bindings.get(exchange).into_iter().flatten();
-                    found.extend(bindings.filter_map(|binding| binding["destination"].as_str()));
-                }
-                _ => {}
+        for (exchange, keys) in &self.index().letter_keys {
+            if exchange.is_empty() {
+                let named = keys.iter().flatten().filter_map(|key| self.queues.get_key_value(key));
+                found.extend(named.map(|(name, _)| name.as_str()));
+            } else {
+                let bindings = self.bindings.get(exchange).into_iter().flatten();
+                found.extend(bindings.filter_map(|binding| binding["destination"].as_str()));
             }
         }
         found.retain(|queue| self.is_delay_queue(queue) || !self.has_argument(queue, "x-dead-letter-exchange"));
@@ -110,16 +144,10 @@ impl VhostDefinitions {
 
     /// Returns the routing key of all messages in `queue`, if it gets only dead letters, and those have one fixed key.
     pub(super) fn dead_letter_key_into(&self, queue: &str) -> Option<String> {
-        let is_bound =
-            |exchange: &str| self.bindings.get(exchange).into_iter().flatten().any(|it| it["destination"] == queue);
-        let mut keys = BTreeSet::new();
-        for item in self.queues.values() {
-            let (arguments, _) = self.queue_arguments(item);
-            if text(&arguments, "x-dead-letter-exchange").is_some_and(is_bound) {
-                keys.insert(text(&arguments, "x-dead-letter-routing-key")?.to_owned());
-            }
-        }
-        keys.pop_first().filter(|_| keys.is_empty())
+        let RouteIndex { inbound, letter_keys, .. } = self.index();
+        let mut keys = inbound.get(queue)?.iter().filter_map(|(source, _)| letter_keys.get(source)).flatten();
+        let first = keys.next()?;
+        if keys.all(|key| key == first) { first.clone() } else { None }
     }
 
     /// Returns whether the queue has a TTL and a dead-letter exchange, so that it forwards messages after a delay.

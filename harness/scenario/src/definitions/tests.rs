@@ -57,6 +57,18 @@ fn names(scenario: &Scenario) -> Vec<&str> {
 }
 
 #[test]
+fn a_table_that_replaces_an_imported_queue_is_named_and_never_advised() {
+    let scenario = |queues| parsed(&read(&SCENARIO.replace("QUEUES", queues), BROKER).unwrap());
+    let is_replaced = |queues| scenario(queues).rabbitmq.left_out.iter().any(|entry| entry.contains("replaces it"));
+    assert!(is_replaced("queues = [{ name = 'new' }]"));
+    assert!(!is_replaced("queues = [{ name = 'own' }]"));
+
+    let imported = scenario("");
+    let buried = names(&imported).iter().position(|name| *name == "buried").unwrap();
+    assert!(imported.router().dead_end(buried, false).unwrap().ends_with("to its policy"));
+}
+
+#[test]
 fn referenced_and_reachable_definitions_are_imported() {
     for (queues, first) in [
         ("", None),

@@ -4,6 +4,7 @@ pub mod conf;
 mod effective;
 mod exported;
 mod files;
+pub(crate) mod pattern_index;
 pub(crate) mod policy;
 mod release;
 mod running;

@@ -7,7 +7,7 @@ use ferret_events::{conditions::Broker, releases::Behavior};
 use serde_json::Value as Json;
 use warren_protocol::ROOT;
 
-use super::{Arguments, ExportedQueue, PolicySource};
+use super::{Arguments, ExportedQueue, PolicySource, pattern_index::PatternIndex};
 use crate::QueueKind;
 
 /// The keys that only one type of queue supports. RabbitMQ lists them in the `capabilities` of the other types.
@@ -34,9 +34,27 @@ pub struct Policies(BTreeMap<String, HostPolicies>);
 
 #[derive(Default)]
 struct HostPolicies {
-    regular: Vec<Policy>,
-    of_operator: Vec<Policy>,
+    regular: PolicyList,
+    of_operator: PolicyList,
     default_type: Option<QueueKind>,
+}
+
+#[derive(Default)]
+struct PolicyList {
+    policies: Vec<Policy>,
+    patterns: PatternIndex,
+}
+
+impl PolicyList {
+    fn add(&mut self, name: &Json, item: &Json) {
+        let Some(policy) = Policy::read(name, item) else { return };
+        self.patterns.push(item["pattern"].as_str().unwrap_or_default());
+        self.policies.push(policy);
+    }
+
+    fn candidates(&self, name: &str) -> Vec<&Policy> {
+        self.patterns.candidates(name).into_iter().map(|at| &self.policies[at]).collect()
+    }
 }
 
 pub(crate) struct Policy {
@@ -61,10 +79,10 @@ impl Policies {
         let mut hosts: BTreeMap<String, HostPolicies> = BTreeMap::new();
 
         for entry in list("policies") {
-            hosts.entry(vhost_of(entry)).or_default().regular.extend(Policy::read(&entry["name"], entry));
+            hosts.entry(vhost_of(entry)).or_default().regular.add(&entry["name"], entry);
         }
         for entry in list("parameters").filter(|entry| entry["component"] == "operator_policy") {
-            hosts.entry(vhost_of(entry)).or_default().of_operator.extend(Policy::read(&entry["name"], &entry["value"]));
+            hosts.entry(vhost_of(entry)).or_default().of_operator.add(&entry["name"], &entry["value"]);
         }
         for entry in list("vhosts") {
             // An export has "undefined" for a virtual host without a default.
@@ -83,19 +101,19 @@ impl Policies {
     /// Returns a queue with these `arguments`, and with the keys of the policy and the operator policy that apply.
     pub fn apply(&self, queue: PolicySubject<'_>, arguments: Arguments) -> ExportedQueue {
         let [policy, operator_policy] = self
-            .lists(queue.vhost)
+            .candidates(queue.vhost, queue.name)
             .map(|policies| queue.applied(policies).map(|policy| policy.definition.clone()).unwrap_or_default());
         ExportedQueue { arguments, policy, operator_policy, policy_source: None }
     }
 
     pub(crate) fn source(&self, queue: PolicySubject<'_>) -> Option<PolicySource> {
-        let [regular, _] = self.lists(queue.vhost);
+        let [regular, _] = self.candidates(queue.vhost, queue.name);
         let policy = queue.applied(regular)?;
         Some(PolicySource { name: policy.name.clone(), apply_to: policy.applies_to.clone(), priority: policy.priority })
     }
 
     pub fn ignored<'a>(&'a self, queue: PolicySubject<'a>) -> impl Iterator<Item = IgnoredPolicy<'a>> {
-        self.lists(queue.vhost).into_iter().filter_map(move |policies| {
+        self.candidates(queue.vhost, queue.name).into_iter().filter_map(move |policies| {
             let policy = best_match(policies, queue.name, &queue.targets())?;
             Some(IgnoredPolicy {
                 name: &policy.name,
@@ -106,12 +124,14 @@ impl Policies {
 
     /// Returns the keys of the policy that applies to an exchange.
     pub fn of_exchange(&self, vhost: &str, name: &str) -> Arguments {
-        let [regular, _] = self.lists(vhost);
+        let [regular, _] = self.candidates(vhost, name);
         best_match(regular, name, &["all", "exchanges"]).map(|policy| policy.definition.clone()).unwrap_or_default()
     }
 
-    fn lists(&self, vhost: &str) -> [&[Policy]; 2] {
-        self.0.get(vhost).map_or([&[], &[]], |host| [&host.regular, &host.of_operator])
+    /// Returns the policies and the operator policies whose patterns may match `name`.
+    fn candidates(&self, vhost: &str, name: &str) -> [Vec<&Policy>; 2] {
+        let lists = self.0.get(vhost).map(|host| [&host.regular, &host.of_operator]);
+        lists.map(|lists| lists.map(|list| list.candidates(name))).unwrap_or_default()
     }
 }
 
@@ -135,8 +155,9 @@ impl PolicySubject<'_> {
         ["all", "queues", of_type]
     }
 
-    fn applied(self, policies: &[Policy]) -> Option<&Policy> {
-        let supported = policies.iter().filter(|it| unsupported_key(&it.definition, self.kind, self.broker).is_none());
+    fn applied(self, policies: Vec<&Policy>) -> Option<&Policy> {
+        let supported =
+            policies.into_iter().filter(|it| unsupported_key(&it.definition, self.kind, self.broker).is_none());
         best_match(supported, self.name, &self.targets())
     }
 }

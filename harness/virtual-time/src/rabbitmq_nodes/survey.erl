@@ -41,14 +41,19 @@ deprecated_features() ->
     maps:map(IsPermitted, rabbit_deprecated_features:list(all)).
 
 host(#{<<"name">> := Host, <<"queues">> := Queues, <<"exchanges">> := Exchanges} = Fields, Quorum) ->
-    Policies = [policy(Host, Policy) || Policy <- maps:get(<<"policies">>, Fields)],
-    OfOperator = [policy(Host, Policy) || Policy <- maps:get(<<"operator_policies">>, Fields)],
+    Lists = [list_to_tuple([policy(Host, Policy) || Policy <- maps:get(Key, Fields)])
+             || Key <- [<<"policies">>, <<"operator_policies">>]],
+    Candidates = fun(Name) ->
+        [[element(Position + 1, List) || Position <- Positions]
+         || {List, Positions} <- lists:zip(Lists, maps:get(Name, maps:get(<<"candidates">>, Fields)))]
+    end,
     Queue = fun(Name, Sample) ->
         Resource = rabbit_misc:r(Host, queue, Name),
+        [Policies, OfOperator] = Candidates(Name),
         queue(amqqueue:set_name(sample(Sample), Resource), amqqueue:set_name(Quorum, Resource), Policies, OfOperator)
     end,
     Exchange = fun(Name) ->
-        effective(rabbit_policy:match_all(rabbit_misc:r(Host, exchange, Name), Policies), [])
+        effective(rabbit_policy:match_all(rabbit_misc:r(Host, exchange, Name), hd(Candidates(Name))), [])
     end,
     #{queues => maps:map(Queue, Queues), exchanges => maps:from_list([{Name, Exchange(Name)} || Name <- Exchanges])}.
 

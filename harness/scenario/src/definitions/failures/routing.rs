@@ -12,7 +12,13 @@ use std::{
 use serde_json::Value as Json;
 
 use super::{export::ExportedHost, survey::is_plugin_type};
-use crate::{ExchangeKind, binding_matches, rabbitmq::Arguments, topology::builtin_exchange_kind};
+use crate::{
+    ExchangeKind,
+    key_index::{KeyIndex, key_words, pattern_words},
+    rabbitmq::Arguments,
+    router::binding_words,
+    topology::builtin_exchange_kind,
+};
 
 /// The known constraints on a message's routing key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +74,7 @@ struct Exchange {
     alternate: Option<String>,
     /// By the binding key.
     bindings: BTreeMap<String, Vec<Destination>>,
+    binding_keys: KeyIndex<String>,
 }
 
 enum Destination {
@@ -125,6 +132,7 @@ impl Router {
                 is_internal: entry["internal"] == true,
                 alternate: alternate.map(str::to_owned),
                 bindings: BTreeMap::new(),
+                binding_keys: KeyIndex::default(),
             };
             router.exchanges.insert(name.clone(), exchange);
         }
@@ -169,7 +177,13 @@ impl Router {
 
         // An export omits the built-in exchanges.
         if let Some(kind) = builtin_exchange_kind(text("source")) {
-            let builtin = Exchange { kind: Ok(kind), is_internal: false, alternate: None, bindings: BTreeMap::new() };
+            let builtin = Exchange {
+                kind: Ok(kind),
+                is_internal: false,
+                alternate: None,
+                bindings: BTreeMap::new(),
+                binding_keys: KeyIndex::default(),
+            };
             self.exchanges.entry(text("source").to_owned()).or_insert(builtin);
         }
         let Some(source) = self.exchanges.get_mut(text("source")) else { return };
@@ -184,6 +198,11 @@ impl Router {
                 let exchange = text("source").to_owned();
                 inbound.entrance.get_or_insert(Entrance { exchange, kind, binding_key: binding_key.to_owned() });
             }
+        }
+        if let Ok(kind) = source.kind
+            && !source.bindings.contains_key(binding_key)
+        {
+            source.binding_keys.insert(&binding_words(kind, binding_key), binding_key.to_owned());
         }
         source.bindings.entry(binding_key.to_owned()).or_default().push(destination);
     }
@@ -257,34 +276,21 @@ impl Router {
 impl Exchange {
     /// Returns the destinations that a message can have, and whether every message has one.
     fn destinations(&self, kind: ExchangeKind, key: &Key) -> (Vec<&Destination>, bool) {
-        if let (ExchangeKind::Direct, Key::Known(key)) = (kind, key) {
-            let destinations = Vec::from_iter(self.bindings.get(key).into_iter().flatten());
-            let takes_all = !destinations.is_empty();
-            return (destinations, takes_all);
-        }
+        let words = match key {
+            Key::Known(key) => key_words(key),
+            Key::Matching(pattern) => pattern_words(pattern),
+        };
 
         let mut destinations = Vec::new();
         let mut takes_all = false;
-        for (binding_key, bound) in &self.bindings {
-            let (may_match, always_matches) = match (kind, key) {
-                (ExchangeKind::Fanout, _) => (true, true),
+        for binding_key in self.binding_keys.overlapping(&words) {
+            destinations.extend(&self.bindings[binding_key]);
+            takes_all |= match (kind, key) {
                 // The headers of a message are not known.
-                (ExchangeKind::Headers, _) => (true, false),
-                (ExchangeKind::Direct | ExchangeKind::Topic, Key::Known(key)) => {
-                    let matches = binding_matches(kind, binding_key, key, false, std::iter::empty());
-                    (matches, matches)
-                }
-                (ExchangeKind::Direct, Key::Matching(pattern)) => {
-                    (binding_matches(ExchangeKind::Topic, pattern, binding_key, false, std::iter::empty()), false)
-                }
-                (ExchangeKind::Topic, Key::Matching(pattern)) => {
-                    (patterns_overlap(pattern, binding_key), binding_key == "#" || binding_key == pattern)
-                }
+                (ExchangeKind::Headers, _) | (ExchangeKind::Direct, Key::Matching(_)) => false,
+                (ExchangeKind::Fanout, _) | (_, Key::Known(_)) => true,
+                (ExchangeKind::Topic, Key::Matching(pattern)) => binding_key == "#" || binding_key == pattern,
             };
-            if may_match {
-                destinations.extend(bound);
-            }
-            takes_all |= always_matches;
         }
         (destinations, takes_all)
     }
@@ -292,31 +298,4 @@ impl Exchange {
 
 fn plugin_exchange(name: &str, kind: &str) -> String {
     format!("the exchange `{name}` ({kind})")
-}
-
-/// Returns whether some key matches both patterns of a topic exchange.
-pub(super) fn patterns_overlap(one: &str, other: &str) -> bool {
-    let one = words(one);
-    let other = words(other);
-
-    // A state has the number of words of each pattern that a common prefix of a key has used.
-    let mut reached = BTreeSet::from_iter([(0, 0)]);
-    let mut pending = vec![(0, 0)];
-    while let Some((left, right)) = pending.pop() {
-        let next = match (one.get(left).copied(), other.get(right).copied()) {
-            (None, None) => return true,
-            // A `#` ends here, or takes the next word of the other pattern.
-            (Some("#"), Some(_)) | (Some(_), Some("#")) => vec![(left + 1, right), (left, right + 1)],
-            (Some("#"), None) => vec![(left + 1, right)],
-            (None, Some("#")) => vec![(left, right + 1)],
-            (Some(a), Some(b)) if a == b || a == "*" || b == "*" => vec![(left + 1, right + 1)],
-            _ => Vec::new(),
-        };
-        pending.extend(next.into_iter().filter(|state| reached.insert(*state)));
-    }
-    false
-}
-
-fn words(pattern: &str) -> Vec<&str> {
-    if pattern.is_empty() { Vec::new() } else { pattern.split('.').collect() }
 }

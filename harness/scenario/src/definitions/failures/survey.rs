@@ -18,7 +18,10 @@ use super::{
     Refusals,
     export::{Export, ExportedHost, ExportedPolicy},
 };
-use crate::{QueueKind, rabbitmq::Arguments};
+use crate::{
+    QueueKind,
+    rabbitmq::{Arguments, pattern_index::PatternIndex},
+};
 
 /// The runs put every queue on the first node, so they do not get these keys.
 pub(super) const LOCATORS: [&str; 2] = ["queue-leader-locator", "queue-master-locator"];
@@ -144,6 +147,7 @@ impl Questions {
                 "name": host.name,
                 "policies": host.policies,
                 "operator_policies": host.operator_policies,
+                "candidates": candidates(host),
                 "queues": queues,
                 "exchanges": Vec::from_iter(host.exchanges.keys()),
             }));
@@ -164,6 +168,18 @@ impl Questions {
         let queries = json!({ "quorum_sample": [ROOT, QUORUM_SAMPLE], "hosts": hosts });
         Self { imports, queries, trials: Vec::new() }
     }
+}
+
+/// Returns, for the name of each queue and exchange, the positions of the policies and of the operator policies that
+/// may match it. RabbitMQ would compile every pattern again for each name.
+fn candidates(host: &ExportedHost) -> BTreeMap<&String, [Vec<usize>; 2]> {
+    let indexes = [&host.policies, &host.operator_policies].map(|policies| {
+        let mut index = PatternIndex::default();
+        policies.iter().for_each(|policy| index.push(policy.pattern.as_str().unwrap_or_default()));
+        index
+    });
+    let names = host.queues.keys().chain(host.exchanges.keys());
+    names.map(|name| (name, indexes.each_ref().map(|index| index.candidates(name)))).collect::<BTreeMap<_, _>>()
 }
 
 /// The lists of the file that the node imports.

@@ -1,7 +1,6 @@
 //! Tests of where dead letters go, and of the rows that follow from it.
 
-use super::{super::routing::patterns_overlap, *};
-use crate::{ExchangeKind, binding_matches};
+use super::*;
 
 fn dead_letters(name: &str, exchange: &str, key: &str) -> Json {
     quorum(name, json!({ "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key }))
@@ -114,30 +113,4 @@ fn a_path_with_many_queues_is_cut_and_says_so() {
     let plan = plan(&json!({ "queues": queues, "exchanges": [exchange("all", "fanout")], "bindings": bindings }));
     assert!(notes(&plan, "source").starts_with("the runs have 2 of the 21 queues that its dead letters reach"));
     assert!(class_of(&plan, "source").run_queues.iter().any(|name| name.starts_with('z')), "each kind stays");
-}
-
-#[test]
-fn two_patterns_overlap_exactly_if_a_key_matches_both() {
-    let texts = |words: &[&str], length_max| {
-        let mut all = vec![String::new()];
-        for length in 0..length_max {
-            let shorter = Vec::from_iter(all.iter().filter(|it| it.split_terminator('.').count() == length).cloned());
-            let longer = shorter.iter().flat_map(|text| words.iter().map(move |word| format!("{text}.{word}")));
-            all.extend(longer.map(|text| text.trim_start_matches('.').to_owned()));
-        }
-        all
-    };
-    let keys = texts(&["a", "b"], 4);
-    let patterns = texts(&["a", "b", "*", "#"], 3);
-    let matching = |pattern: &String| {
-        let matches = |key: &&String| binding_matches(ExchangeKind::Topic, pattern, key, false, std::iter::empty());
-        BTreeSet::from_iter(keys.iter().filter(matches))
-    };
-
-    let all: Vec<_> = patterns.iter().map(|pattern| (pattern, matching(pattern))).collect();
-    for (one, keys_of_one) in &all {
-        for (other, keys_of_other) in &all {
-            assert_eq!(patterns_overlap(one, other), !keys_of_one.is_disjoint(keys_of_other), "{one} and {other}");
-        }
-    }
 }
