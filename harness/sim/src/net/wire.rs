@@ -47,7 +47,8 @@ pub(crate) struct Wire {
     pub(crate) rng: SimRng,
     loss: f64,
     duplicate: f64,
-    /// Indexed by sender, then by receiver.
+    /// Indexed by sender, then by receiver. A row ends at its last used link, because a client uses only those to the
+    /// first few machines.
     links: Vec<Vec<Link>>,
     /// Each sender's delayed packets, as a map from (due time, packet number) to (token, receiver).
     delayed: Vec<BTreeMap<(u64, u64), (u64, MachineId)>>,
@@ -74,18 +75,17 @@ impl Wire {
         }
     }
 
-    /// Adds the links to and from a new machine.
     pub(crate) fn add_machine(&mut self) {
-        let count = self.links.len() + 1;
         self.links.push(Vec::new());
         self.delayed.push(BTreeMap::new());
-        for row in &mut self.links {
-            row.resize_with(count, || Link::new(self.loss, self.duplicate));
-        }
     }
 
     fn link(&mut self, from: MachineId, to: MachineId) -> &mut Link {
-        &mut self.links[from.0 as usize][to.0 as usize]
+        let row = &mut self.links[from.0 as usize];
+        if row.len() <= to.0 as usize {
+            row.resize_with(to.0 as usize + 1, || Link::new(self.loss, self.duplicate));
+        }
+        &mut row[to.0 as usize]
     }
 
     pub(crate) fn cut(&mut self, from: MachineId, to: MachineId) {
@@ -120,7 +120,7 @@ impl Wire {
     }
 
     pub(crate) fn counters(&self, from: MachineId, to: MachineId) -> LinkCounters {
-        self.links[from.0 as usize][to.0 as usize].counters
+        self.links[from.0 as usize].get(to.0 as usize).map(|link| link.counters).unwrap_or_default()
     }
 
     /// Sends a segment through its link, which may drop, delay or duplicate it.
@@ -140,8 +140,8 @@ impl Wire {
     fn send(&mut self, now: u64, segment: Segment, captured: Option<CaptureIndex>) -> Departure {
         let from = segment.from;
         let to = segment.to;
+        self.link(from, to).counters.sent += 1;
         let link = &mut self.links[from.0 as usize][to.0 as usize];
-        link.counters.sent += 1;
         if link.is_cut {
             link.counters.cut += 1;
             return Departure::Cut;
