@@ -134,6 +134,15 @@ pub fn execute(
     if matches!(cli.verb, CliCommand::Judge(_) | CliCommand::Live(_) | CliCommand::Load(_)) {
         memory::interrupt_at_shortage(interrupt);
     }
+    interrupt.set_exits_at_once(matches!(
+        cli.verb,
+        CliCommand::Baseline(_)
+            | CliCommand::Check(_)
+            | CliCommand::Init(_)
+            | CliCommand::Merge(_)
+            | CliCommand::New(_)
+    ));
+
     let result = match cli.verb {
         CliCommand::Demo(args) => {
             let call = |line, streams: &mut Streams<'_>| execute(line, simulate, interrupt, streams);

@@ -5,6 +5,8 @@
 
 use std::{fs, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 
+use serde::{Deserialize, Serialize};
+
 use crate::guest::Caller;
 
 /// The name of the file, in the data folder.
@@ -13,7 +15,7 @@ pub const ASSERTION_FILE: &str = "sdk.jsonl";
 const BYTES_MAX: u64 = 16 << 20;
 
 /// The writes of one run.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AssertionWrites {
     pub writes: Vec<AssertionWrite>,
     /// Whether the programs wrote more than is kept.
@@ -24,9 +26,10 @@ pub struct AssertionWrites {
 }
 
 /// Consecutive writes of one thread at one time.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct AssertionWrite {
     pub at_ns: u64,
+    #[serde(with = "crate::stored::shared")]
     pub command: Arc<str>,
     /// Counts the starts of commands with this name, from 1.
     pub start: usize,

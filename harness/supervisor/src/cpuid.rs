@@ -8,13 +8,15 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use crate::guest::{Caller, Sysno, arch::ARCH_SET_CPUID};
 
 /// MongoDB 5.3 asks within 400 stops, of which most load its libraries.
 const STOPS_MAX: u32 = 1_000;
 
 /// Whether `cpuid` faults in a process.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum CpuidTrap {
     /// The program has made no call yet. The C library's loader executes `cpuid` up to hundreds of times before that.
     Pending,

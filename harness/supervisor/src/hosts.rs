@@ -10,6 +10,8 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     container::machine::{KERNEL_RELEASE, KERNEL_VERSION, LOCAL_HOSTS},
     guest::failure,
@@ -26,7 +28,7 @@ const NAME_BYTES: usize = 65;
 pub type Names = BTreeMap<String, Vec<Ipv4Addr>>;
 
 /// The caller's description of the network.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostTable {
     /// The address of the commands with each name. If several listen on one address, the newest gets the connections.
     pub addresses: BTreeMap<String, Ipv4Addr>,
@@ -41,7 +43,7 @@ pub struct HostTable {
 }
 
 /// The name lookups of the commands with one name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookups {
     /// The reads of the hosts file. They do not show which name was wanted.
     pub all: u64,
@@ -51,7 +53,7 @@ pub struct Lookups {
     last_failed: u64,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Hosts {
     table: HostTable,
     /// Every address that has been in the table.

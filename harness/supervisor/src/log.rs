@@ -27,6 +27,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     clock::{Nanos, SECOND},
     guest::{call::is_restart, decode::known_call_name},
@@ -51,8 +53,9 @@ struct Writer {
 }
 
 /// Names a thread, such as `billing#3`. Unlike a thread id, the number does not depend on a pid namespace.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ThreadName {
+    #[serde(with = "crate::stored::shared")]
     pub command: Arc<str>,
     /// Counts the threads of all commands, in order of creation.
     pub number: u64,

@@ -12,6 +12,7 @@ use std::{
 
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
@@ -32,7 +33,7 @@ const INODES_PER_COMMAND: u64 = 1 << 26;
 const LARGE_FILE_ACCESSES: u64 = 8_000;
 
 /// A command to start.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Program {
     pub name: String,
     pub words: Vec<OsString>,
@@ -46,7 +47,7 @@ pub struct Program {
 pub(crate) type SavedPrograms = Programs<Handle>;
 
 /// `O` is the pipe with a command's output.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Programs<O = File> {
     seed: u64,
     /// See [`Supervisor::dedicate`](crate::Supervisor::dedicate).
@@ -65,7 +66,7 @@ pub struct CommandCost {
 }
 
 /// A spawned program with its descendants.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Command<O = File> {
     id: ProcessId,
     name: String,
@@ -75,7 +76,9 @@ pub(crate) struct Command<O = File> {
     main: Pid,
     output: Option<O>,
     /// The id of that pipe, once it has been needed.
+    #[serde(skip)]
     output_id: OnceLock<Option<FileId>>,
+    #[serde(with = "crate::stored::generator")]
     random: Pcg64Mcg,
     /// The last inode number that it has given to a file.
     last_inode: u64,
@@ -87,6 +90,7 @@ pub(crate) struct Command<O = File> {
     /// The entries that its prelude has created in `TMPDIR`.
     pub temporary_files: BTreeSet<PathBuf>,
     /// A call of it whose effect no snapshot can save.
+    #[serde(skip)]
     pub unsaved_call: Option<&'static str>,
     /// Its calls that do not count towards a turn. Nearly all of them access files.
     pub file_accesses: u64,
@@ -94,7 +98,7 @@ pub(crate) struct Command<O = File> {
     exited_cpu_time: Duration,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Process {
     command: ProcessId,
     /// `None` unless it is in a container.

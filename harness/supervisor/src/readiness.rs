@@ -9,6 +9,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, epoll, poll},
     io::retry_on_intr,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::{
     guest::{
@@ -26,7 +27,7 @@ const EVENTS_MAX: i32 = i32::MAX / size_of::<EpollEvent>() as i32;
 const RETURNED_EVENTS_MAX: usize = 1 << 16;
 
 /// A descriptor that an epoll instance watches.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Registration {
     pub epoll: u64,
     pub fd: u64,

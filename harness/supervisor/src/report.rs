@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, mem};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Event, ProcessId, assertions::AssertionWrites};
 
 /// The greatest length of the lists of caveats, outside addresses and late wake-ups.
@@ -9,7 +11,7 @@ pub(crate) const NOTES_MAX: usize = 32;
 /// A step returns once it has collected this many bytes of output.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     events: Vec<Event>,
     /// The size of the output in `events`.

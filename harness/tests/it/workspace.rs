@@ -74,11 +74,17 @@ impl Workspace {
         self.ferret(&Vec::from_iter(line.split(' ')), script)
     }
 
+    /// Returns the program, with the workspace as its folder.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+        command.envs(self.image_settings()).current_dir(self.0.path());
+        command.env_remove("COMPOSE_FILE").env_remove("COMPOSE_PROFILES");
+        command
+    }
+
     /// Runs the program as a child process in the workspace.
     pub fn spawn(&self, args: impl IntoIterator<Item: AsRef<OsStr>>) -> CommandOutput {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-        command.args(args).envs(self.image_settings()).current_dir(self.0.path());
-        let output = command.env_remove("COMPOSE_FILE").env_remove("COMPOSE_PROFILES").output().expect("it runs");
+        let output = self.command().args(args).output().expect("it runs");
 
         let text = |bytes| String::from_utf8(bytes).expect("output is text");
         let code = output.status.code().and_then(|code| code.try_into().ok()).expect("it exits");

@@ -36,3 +36,8 @@ pub use inventory::{Listed, Prune, Pruned};
 pub(crate) use name::check_name;
 pub use progress::{Progress, Step};
 pub use store::{Store, Wanted};
+
+/// Returns Ferret's folder in the user's cache, if the environment names one.
+pub fn cache_root() -> Option<std::path::PathBuf> {
+    settings::Settings::of_process().cache_root()
+}

@@ -53,11 +53,12 @@ impl Settings {
     }
 
     pub fn cache_folder(&self) -> Option<PathBuf> {
-        if let Some(folder) = self.path("FERRET_IMAGES") {
-            return Some(folder);
-        }
+        self.path("FERRET_IMAGES").or_else(|| Some(self.cache_root()?.join("images")))
+    }
+
+    pub fn cache_root(&self) -> Option<PathBuf> {
         let usual = if cfg!(target_os = "macos") { "Library/Caches" } else { ".cache" };
-        Some(self.path_or_home("XDG_CACHE_HOME", usual)?.join("ferret/images"))
+        Some(self.path_or_home("XDG_CACHE_HOME", usual)?.join("ferret"))
     }
 
     /// Returns the files in the order in which they are searched.

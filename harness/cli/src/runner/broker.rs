@@ -195,7 +195,10 @@ pub(crate) fn announce_boot<'a>(
     if let Some(older) = &scenario.from {
         broker = format!("{older}, for an upgrade to {broker},");
     }
-    writeln!(streams.err, "booting {broker} in virtual time; this takes about 30 s for each cluster")?;
+    writeln!(
+        streams.err,
+        "booting {broker} in virtual time; this takes about 30 s for each cluster that is not cached"
+    )?;
     streams.err.flush()
 }
 

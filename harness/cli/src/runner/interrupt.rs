@@ -18,6 +18,8 @@ use crate::exit_status::Exit;
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {
     asked: Arc<AtomicBool>,
+    /// Whether the first signal exits the process.
+    exits_at_once: Arc<AtomicBool>,
 }
 
 impl Interrupt {
@@ -27,7 +29,7 @@ impl Interrupt {
     /// Fails if the thread or a signal handler cannot be created.
     pub(crate) fn listen() -> io::Result<Self> {
         let interrupt = Self::default();
-        let asked = interrupt.asked.clone();
+        let Self { asked, exits_at_once } = interrupt.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let context = runtime.enter();
         let mut sigint = signal(SignalKind::interrupt())?;
@@ -43,13 +45,18 @@ impl Interrupt {
                 }
                 .is_some()
                 {
-                    if asked.swap(true, Ordering::SeqCst) {
+                    if asked.swap(true, Ordering::SeqCst) || exits_at_once.load(Ordering::SeqCst) {
                         std::process::exit(Exit::Incomplete.code().into());
                     }
                 }
             });
         })?;
         Ok(interrupt)
+    }
+
+    /// A command without runs has no partial result to report, so it need not poll the flag.
+    pub(crate) fn set_exits_at_once(&self, exits: bool) {
+        self.exits_at_once.store(exits, Ordering::SeqCst);
     }
 
     /// Requests a stop, as Ctrl-C does.

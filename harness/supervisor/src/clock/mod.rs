@@ -9,6 +9,8 @@ mod timers;
 use std::{io, time::Duration};
 
 pub(crate) use self::timers::{Expiry, SavedTimers, Timers};
+use serde::{Deserialize, Serialize};
+
 use crate::guest::{GuestPtr, Tracee, abi::Time, call::Unit, invalid, vdso::ClockState};
 
 /// A virtual duration, or a time since the start of the run.
@@ -24,7 +26,7 @@ const UPTIME: Nanos = 1_000_000 * SECOND;
 /// Times are capped at about 146 years, so that sums of them do not overflow.
 const TIME_MAX: Nanos = 1 << 62;
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Clock {
     /// The time of the current step.
     now: Nanos,
@@ -34,7 +36,7 @@ pub(crate) struct Clock {
 }
 
 /// The end of a timeout.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Deadline {
     /// The time that the program asked for.
     exact: Nanos,

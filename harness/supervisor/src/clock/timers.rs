@@ -11,6 +11,7 @@ use std::{
 };
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use serde::{Deserialize, Serialize};
 
 use super::{Clock, Deadline, Nanos, SECOND, is_cpu_clock};
 use crate::{
@@ -34,7 +35,7 @@ pub(crate) struct Timers {
     timers: Vec<Timer>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedTimers(Vec<Timer<Handle>>);
 
 /// The effect of a timer that has expired.
@@ -46,7 +47,7 @@ pub(crate) enum Expiry {
 }
 
 /// `P` is the pipe of a `timerfd`.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Timer<P = File> {
     key: Key,
     action: Action<P>,
@@ -59,7 +60,7 @@ struct Timer<P = File> {
     expirations: u64,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Key {
     /// One of the three timers of `setitimer`.
     Interval(Pid, i32),
@@ -67,7 +68,7 @@ enum Key {
     Descriptor(FileId),
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 enum Action<P = File> {
     Nothing,
     Signal { pid: Pid, tid: Option<Pid>, signal: i32, id: u32, value: u64 },

@@ -5,6 +5,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use super::ContainerUser;
 use crate::guest::{
     Caller, Sysno, Tracee,
@@ -24,7 +26,7 @@ pub(super) const LAST_CAPABILITY: u64 = 40;
 const CAPABILITY_VERSION_1: u32 = 0x1998_0330;
 const GROUPS_MAX: usize = 65_536;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub user: Ids,
     pub group: Ids,
@@ -35,7 +37,7 @@ pub(crate) struct Identity {
     keeps_capabilities: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Ids {
     pub real: u32,
     pub effective: u32,

@@ -13,6 +13,8 @@ mod view;
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc};
 
+use serde::{Deserialize, Serialize};
+
 pub(crate) use self::view::{CONTAINERS, FILES, MountPoint, ROOTS, TMPFS, View, container_path, is_in_tmpfs};
 
 #[derive(Clone)]
@@ -43,7 +45,7 @@ pub struct ContainerUser {
 }
 
 /// The owner of a file, as a container sees it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {
     pub user: u32,
     pub group: u32,

@@ -13,6 +13,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{Inode, Node};
 use crate::clock::{Nanos, SECOND};
 
@@ -21,7 +23,7 @@ pub(crate) const COMMIT_INTERVAL: Nanos = 5 * SECOND;
 /// A dirty page expires after 30 s, and Linux looks for such pages every 5 s.
 const WRITEBACK_DELAY: Nanos = 35 * SECOND;
 
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Journal {
     /// The position of the next record.
     end: u64,
@@ -35,18 +37,18 @@ pub(crate) struct Journal {
 }
 
 /// A sync commits only the caller's machine. A [`Disk`](super::Disk) has just the default machine.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Machine(pub usize);
 
 /// Where and when a call is made.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub machine: Machine,
     /// The virtual wall clock.
     pub time: Nanos,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record<T> {
     /// Orders all writes and changes.
     pub position: u64,
@@ -54,17 +56,18 @@ pub(super) struct Record<T> {
     pub action: T,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Write {
     pub offset: u64,
     pub length: u64,
     pub old_size: u64,
     /// The bytes that it replaced. An append has none.
+    #[serde(with = "crate::stored::shared")]
     pub old_bytes: Arc<[u8]>,
 }
 
 /// Paths are relative to the data folder, and are those at the time of the change.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     /// Adds a file, a folder or a link.
     Create(PathBuf),
@@ -80,6 +83,7 @@ pub(crate) enum Change {
         file: Inode,
         old_size: u64,
         /// The bytes that it cut off.
+        #[serde(with = "crate::stored::shared")]
         old_tail: Arc<[u8]>,
     },
     /// The file system begins to write the file back.
@@ -87,14 +91,14 @@ pub(crate) enum Change {
 }
 
 /// A node as it was when it lost a name.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removed {
     pub inode: Inode,
     pub node: Node,
 }
 
 /// The files whose writes a sync covers. Every sync also covers all changes of its machine.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Scope {
     Files(Vec<Inode>),
     All,

@@ -18,6 +18,7 @@ use std::{
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
     journal::{COMMIT_INTERVAL, Change, Journal, Machine, Origin, Removed, Scope, Write},
@@ -28,7 +29,7 @@ use crate::clock::{Nanos, capped};
 const FOLDER_MODE: u32 = 0o755;
 
 /// The contents of a data folder, with the changes that are not yet durable. Clones share the files' bytes.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
     /// By the path below the data folder. A folder comes before its entries.
     pub(crate) entries: BTreeMap<PathBuf, Inode>,
@@ -39,7 +40,7 @@ pub struct Disk {
 }
 
 /// How a held fsync ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncOutcome {
     /// It succeeds. The changes that it covers, from before its beginning, are durable.
     Done,
@@ -65,11 +66,11 @@ pub struct PowerLoss {
 }
 
 /// Identifies a file whatever its names are. Unlike a real inode number, it is the same in every run.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Inode(u64);
 
 /// A regular file, a folder or a symbolic link.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Node {
     pub contents: Contents,
     /// The permission bits.
@@ -78,14 +79,14 @@ pub(crate) struct Node {
     pub attributes: Option<Attributes>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Contents {
     Folder,
-    File(Arc<Vec<u8>>),
+    File(#[serde(with = "crate::stored::shared")] Arc<Vec<u8>>),
     SymbolicLink(PathBuf),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attributes {
     pub user: u32,
     pub group: u32,
@@ -93,7 +94,7 @@ pub(crate) struct Attributes {
 }
 
 /// Times of the virtual wall clock.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeTimes {
     pub accessed: Nanos,
     pub modified: Nanos,

@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Files, Place, base_link,
     bytecode::is_bytecode,
@@ -30,7 +32,7 @@ use crate::{
 };
 
 /// The paths outside the data folder at which a program finds something else than at the start of the run.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ChangedPaths {
     /// These count with everything below them.
     pub entries: BTreeSet<PathBuf>,

@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Files,
     mappings::Look,
@@ -27,14 +29,14 @@ use crate::{
 };
 
 /// A sync that has not ended.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PendingSync {
     end: SyncEnd,
     sync: BegunSync,
 }
 
 /// What ends a sync.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum SyncEnd {
     At(Nanos),
     Ticket(ProcessId, u64),

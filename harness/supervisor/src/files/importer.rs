@@ -13,6 +13,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{reach, resolve};
 use crate::guest::{
     Caller, Sysno, Tracee,
@@ -29,14 +31,14 @@ const IMPORTER_STATS: u32 = 3;
 const PROBES_MAX: u32 = 8;
 
 /// The purpose for which Python lists a folder.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Search {
     Modules,
     Distributions,
 }
 
 /// The observations of one process.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Importer {
     /// The program's arguments, each followed by a zero byte.
     command_line: String,

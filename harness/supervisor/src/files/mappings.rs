@@ -10,6 +10,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{unsynced::Unsynced, volume::Volume};
 use crate::{
     disk::{Inode, Origin, Write},
@@ -21,9 +23,10 @@ const PAGE_BYTES: usize = 4096;
 /// A larger file is not copied, and its writes stay unknown.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Mappings {
     /// The entry and the last known contents of each file.
+    #[serde(with = "crate::stored::empty")]
     copies: BTreeMap<Inode, (PathBuf, Arc<[u8]>)>,
     /// For each command, a file that it had mapped at its last kill, and that has no copy.
     pub unknown: BTreeMap<String, PathBuf>,

@@ -64,6 +64,8 @@ pub(crate) use self::{
     named_pipe::PipeOpen,
     root::{LastLink, Root},
 };
+use serde::{Deserialize, Serialize};
+
 use self::{
     durability::PendingSync,
     fixed::FixedFiles,
@@ -149,7 +151,7 @@ enum Place {
     Kernel,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedFiles {
     compiled_modules: usize,
     changed: ChangedPaths,
@@ -158,6 +160,7 @@ pub(crate) struct SavedFiles {
     start_up_end: Option<Nanos>,
     times: FileTimes,
     inodes: BTreeMap<FileId, u64>,
+    #[serde(with = "crate::stored::shared")]
     owners: Owners,
     named_pipes: BTreeSet<FileId>,
     has_named_pipes: bool,

@@ -15,6 +15,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{Files, bytecode::is_bytecode, importer::is_library, shared::Look, usage::is_installed};
 use crate::container::{CONTAINERS, FILES};
 
@@ -38,9 +40,10 @@ pub struct ResultFile {
 }
 
 /// How the commands have used the paths of the layer.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Results {
     /// The most that a program has tried to learn about each path. Snapshots share the map.
+    #[serde(with = "crate::stored::shared")]
     looks: Arc<BTreeMap<OsString, Look>>,
 }
 

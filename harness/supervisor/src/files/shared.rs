@@ -9,6 +9,8 @@ use std::{
     },
 };
 
+use serde::{Deserialize, Serialize};
+
 /// Like the files themselves, this is common to all runs of the process.
 static CHANGES: Mutex<BTreeMap<PathBuf, Change>> = Mutex::new(BTreeMap::new());
 static RUNS: AtomicU64 = AtomicU64::new(0);
@@ -30,7 +32,7 @@ pub(super) enum Edit {
 }
 
 /// The information that a program gets about a file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Look {
     Existence,
     Contents,

@@ -15,6 +15,8 @@ use std::{
     path::Path,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{bytecode::CACHE_FOLDER, importer::Importer};
 use crate::{
     clock::{Nanos, SECOND},
@@ -29,14 +31,14 @@ const WINDOW: Nanos = 60 * SECOND;
 const COMPRESSION: u64 = 1 << 25;
 const CACHED_SOURCES: [&str; 7] = ["py", "rb", "php", "js", "mjs", "cjs", "ts"];
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct FileTimes {
     /// The wall clock at virtual time zero.
     start: Nanos,
     changed: BTreeMap<FileId, Times>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Times {
     accessed: Shown,
     modified: Shown,
@@ -44,7 +46,7 @@ pub(super) struct Times {
 }
 
 /// The source of one time in a `stat` result.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) enum Shown {
     /// The time is from before the run.
     #[default]

@@ -16,6 +16,7 @@ use std::{
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -39,7 +40,7 @@ use crate::{
     kernel::Restored,
 };
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Unsynced {
     journal: Journal,
     /// The files of the data folder that the journal may mention.
@@ -80,7 +81,7 @@ pub(super) struct Unlinked {
 }
 
 /// A sync that has begun.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct BegunSync {
     machine: Machine,
     scope: Scope,

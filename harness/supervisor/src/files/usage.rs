@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::container::{CONTAINERS, container_path};
 
 /// A runtime opens thousands of files in these folders, and every snapshot would have to keep their paths.
@@ -15,13 +17,16 @@ const LIBRARY_FOLDERS: [&str; 3] = ["__pycache__", "node_modules", "site-package
 
 /// Absolute paths outside the data folder, the system's folders and installed libraries. They may contain `..` and
 /// symbolic links. Snapshots share the sets.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileUsage {
     /// The paths that were opened, executed, or looked for without success.
+    #[serde(with = "crate::stored::shared")]
     pub read: Arc<BTreeSet<PathBuf>>,
     /// The paths that were created, removed, or opened for writing.
+    #[serde(with = "crate::stored::shared")]
     pub changed: Arc<BTreeSet<PathBuf>>,
     /// Like `read`, for the files of images: the name of the container, and the path within it.
+    #[serde(with = "crate::stored::shared")]
     pub read_in_images: Arc<BTreeSet<(String, PathBuf)>>,
 }
 

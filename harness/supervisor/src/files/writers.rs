@@ -5,6 +5,8 @@ use std::{
     path::Path,
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::{clock::Nanos, guest::FileId, kernel::Restored};
 
 /// The writes within this time count as one, such as those of a transaction and its journal.
@@ -18,7 +20,7 @@ const NAMES_MAX: usize = 64;
 /// opened it. Each such set has the names of its first files, without their folders.
 pub type FileWriters = BTreeMap<BTreeSet<String>, BTreeSet<String>>;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Writers {
     files: BTreeMap<FileId, FileUse>,
     /// This is kept apart from `files`, because a snapshot drops the ids of deleted files.
@@ -27,7 +29,7 @@ pub(super) struct Writers {
     bursts: BTreeMap<String, Vec<Nanos>>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct FileUse {
     name: String,
     commands: BTreeSet<String>,

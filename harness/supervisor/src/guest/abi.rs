@@ -27,6 +27,7 @@ guest_structs! {
     }
 
     /// `struct flock`.
+    #[derive(serde::Serialize, serde::Deserialize)]
     struct FileLock {
         kind: i16,
         whence: i16,
@@ -48,6 +49,7 @@ guest_structs! {
     }
 
     /// `stack_t`.
+    #[derive(serde::Serialize, serde::Deserialize)]
     struct SignalStack {
         start: u64,
         flags: i32,
@@ -62,6 +64,7 @@ guest_structs! {
     }
 
     /// `struct prctl_mm_map`.
+    #[derive(serde::Serialize, serde::Deserialize)]
     struct MemoryLayout {
         code: [u64; 2],
         data: [u64; 2],
@@ -164,6 +167,7 @@ guest_structs! {
     }
 
     /// `struct pollfd`.
+    #[derive(serde::Serialize, serde::Deserialize)]
     struct PollEntry {
         fd: u32,
         requested: i16,

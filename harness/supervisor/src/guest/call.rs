@@ -4,6 +4,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     GuestPtr,
     abi::{Statx, Time, Usage},
@@ -220,7 +222,7 @@ pub(crate) enum StatLayout {
 }
 
 /// A call that reads or writes a descriptor.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     pub fd: u64,
     pub writes: bool,
@@ -234,7 +236,7 @@ pub(crate) struct Transfer {
 }
 
 /// How a [`Transfer`] describes its memory, from its second argument on.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Buffers {
     Single,
     /// One buffer and a socket address.
@@ -249,7 +251,7 @@ pub(crate) enum Buffers {
 }
 
 /// The condition that a blocking call waits for.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum WaitKind {
     Sleep {
         remainder: GuestPtr<Time>,
@@ -289,7 +291,7 @@ pub(crate) enum Timeout {
 }
 
 /// The unit of the second field of a `timespec` or `timeval`, in nanoseconds.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Unit {
     Nanos = 1,
     Micros = 1000,

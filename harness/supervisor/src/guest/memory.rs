@@ -4,6 +4,8 @@
 
 use std::{io, marker::PhantomData, sync::LazyLock};
 
+use serde::{Deserialize, Serialize};
+
 use super::{Tracee, abi::IoVector, sys};
 
 /// The smallest page size of any kernel. It divides [`page_size`].
@@ -12,6 +14,8 @@ pub(crate) const PAGE_MIN: u64 = 4096;
 const VALUE_BYTES_MAX: usize = 256;
 
 /// The address of a `T` in a guest's memory. It may be null, unaligned or invalid.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
 pub(crate) struct GuestPtr<T> {
     address: u64,
     target: PhantomData<T>,

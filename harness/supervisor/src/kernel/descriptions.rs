@@ -20,6 +20,7 @@ use rustix::{
     net::{AddressFamily, sockopt::socket_domain},
     pipe::{SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, tee},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{
     Obstacle, Saver,
@@ -38,26 +39,28 @@ use crate::guest::{
 const MEMORY_DEVICES: u32 = 1;
 
 /// Names a saved description.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Handle(usize);
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Descriptions {
     descriptions: Vec<Description>,
     /// The descriptions of each file that a process has open, with one of their descriptors.
+    #[serde(skip)]
     known: BTreeMap<FileId, Vec<(Descriptor, Handle)>>,
     pipes: BTreeMap<FileId, Pipe>,
     sockets: UnixSockets,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Description {
     file: FileId,
+    #[serde(with = "crate::stored::open_flags")]
     flags: OFlags,
     kind: Kind,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 enum Kind {
     File {
         path: PathBuf,
@@ -65,8 +68,6 @@ enum Kind {
     },
     Pipe,
     Socket,
-    RealSocket(RealSocket),
-    Watcher(Watches),
     /// Its entries name descriptors, so a process's table has them.
     Epoll,
     Event {
@@ -76,9 +77,13 @@ enum Kind {
     Signals {
         mask: u64,
     },
+    #[serde(skip)]
+    RealSocket(RealSocket),
+    #[serde(skip)]
+    Watcher(Watches),
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Pipe {
     capacity: usize,
     bytes: Vec<u8>,

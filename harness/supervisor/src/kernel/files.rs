@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::fs::{MemfdFlags, fstat, memfd_create};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Obstacle, PageStore, Saver,
@@ -28,10 +29,10 @@ use crate::{
 };
 
 /// The devices whose files belong to one run: those of pipes, sockets, anonymous files and the private file system.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct PrivateDevices(BTreeSet<u64>);
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Files {
     pub devices: PrivateDevices,
     tree: Tree,
@@ -43,7 +44,7 @@ pub(super) struct Files {
     outside: BTreeMap<PathBuf, Version>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Unnamed {
     contents: Contents,
     /// Known only through a descriptor, which also gives all of the contents.
@@ -52,7 +53,7 @@ struct Unnamed {
     mapped: Vec<Range<u64>>,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Version {
     size: u64,
     modified: [i64; 2],

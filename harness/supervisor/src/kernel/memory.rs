@@ -9,6 +9,8 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Obstacle, PageStore, Saver,
     files::SharedMapping,
@@ -44,20 +46,22 @@ const UNTOUCHED_BYTES_MAX: u64 = 16 << 20;
 const MAP_FLAGS: [(&str, i32); 2] = [("gd", libc::MAP_GROWSDOWN), ("nr", libc::MAP_NORESERVE)];
 const ADVICE: [(&str, i32); 2] = [("dc", libc::MADV_DONTFORK), ("wf", libc::MADV_WIPEONFORK)];
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Memory {
     areas: Vec<Area>,
     /// The kernel's vDSO and its data. A copy gets them at the same addresses by executing the same program.
     kernel_areas: Vec<Range<u64>>,
     /// Parts of the anonymous areas.
     mapped: Vec<Mapped>,
+    #[serde(skip)]
+    pub files: Vec<Arc<PageFile>>,
     /// These are written over the areas and over `mapped`.
     pages: Pages,
     layout: MemoryLayout,
     auxiliary_vector: Vec<u8>,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Area {
     addresses: Range<u64>,
     access: i32,
@@ -72,7 +76,7 @@ struct Area {
     is_dense: bool,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 enum Backing {
     Anonymous,
     File { path: PathBuf, offset: u64, is_writable: bool },
@@ -80,11 +84,12 @@ enum Backing {
 }
 
 /// Memory whose contents are in a file of pages.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Mapped {
     addresses: Range<u64>,
     access: i32,
-    file: Arc<PageFile>,
+    /// The index in [`Memory::files`].
+    file: usize,
     offset: u64,
 }
 
@@ -110,6 +115,7 @@ impl Memory {
             areas: Vec::new(),
             kernel_areas: kernel_areas(&mappings),
             mapped: Vec::new(),
+            files: Vec::new(),
             pages: Pages::default(),
             layout: read_layout(tracee, program_break)?,
             auxiliary_vector: std::fs::read(format!("/proc/{}/auxv", tracee.pid))?,
@@ -170,13 +176,16 @@ impl Memory {
         let access = area.first_access();
         let zeros = if area.backing == Backing::Anonymous && lender.is_none() { Zeros::Omit } else { Zeros::Keep };
         let mapped_before = self.mapped.len();
-        self.mapped.extend(lender.map(|file| Mapped { addresses, access, file, offset: mapping.offset }));
+        if let Some(lender) = lender {
+            let file = PageFile::index_in(&mut self.files, &lender);
+            self.mapped.push(Mapped { addresses, access, file, offset: mapping.offset });
+        }
         if let Some(file) = file
             && area.can_borrow()
         {
             for addresses in take_large_ranges(&mut ranges) {
                 let offset = file.add(&addresses, read)?;
-                self.mapped.push(Mapped { addresses, access, file: Arc::clone(file), offset });
+                self.mapped.push(Mapped { addresses, access, file: PageFile::index_in(&mut self.files, file), offset });
             }
         }
 
@@ -204,22 +213,19 @@ impl Memory {
         let sender = tracee.duplicate(0)?;
 
         // The files get the descriptors from 2 on.
-        let mut files: Vec<&Arc<PageFile>> = Vec::new();
         let mut batch = Batch::default();
         let message = receiving_message(&mut batch);
-        for Mapped { addresses, access, file, offset } in &self.mapped {
-            let index = files.iter().position(|known| Arc::ptr_eq(known, file)).unwrap_or(files.len());
-            if index == files.len() {
-                send_descriptor(sender.as_fd(), file.as_fd())?;
-                batch.require(Sysno::recvmsg, &[1, message]);
-                files.push(file);
-            }
+        for file in &self.files {
+            send_descriptor(sender.as_fd(), file.as_fd())?;
+            batch.require(Sysno::recvmsg, &[1, message]);
+        }
 
+        for Mapped { addresses, access, file, offset } in &self.mapped {
             let length = addresses.end - addresses.start;
             let flags = (libc::MAP_PRIVATE | libc::MAP_FIXED) as u64;
-            batch.require(Sysno::mmap, &[addresses.start, length, *access as u64, flags, 2 + index as u64, *offset]);
+            batch.require(Sysno::mmap, &[addresses.start, length, *access as u64, flags, 2 + *file as u64, *offset]);
         }
-        batch.require(Sysno::close_range, &[0, 1 + files.len() as u64]);
+        batch.require(Sysno::close_range, &[0, 1 + self.files.len() as u64]);
         batch.run(tracee)?;
 
         tracee.process.borrowed.replace(Borrowed(self.mapped.iter().map(|mapped| mapped.addresses.clone()).collect()));

@@ -55,13 +55,17 @@ use std::{
     fs, io,
     os::fd::{AsFd, OwnedFd},
     path::PathBuf,
+    sync::Arc,
 };
 
 pub use self::pages::PageStore;
 pub(crate) use self::{
-    descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, settings::changes_unsaved_state,
-    system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames, watches::IdleWatchers,
+    descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, page_files::PageFile, pages::Page,
+    settings::changes_unsaved_state, system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames,
+    watches::IdleWatchers,
 };
+use serde::{Deserialize, Serialize};
+
 use self::{
     descriptions::{Descriptions, Opened},
     files::Files,
@@ -73,7 +77,7 @@ use crate::{
     layer::Layer,
 };
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct KernelState {
     /// Parents come before their children.
     processes: Vec<Process>,
@@ -183,6 +187,11 @@ impl KernelState {
     /// Drops all files but those in `TMPDIR`, so that the processes can be added to other programs.
     pub fn keep_temporary_files(&mut self) {
         self.files.keep_temporary_files();
+    }
+
+    /// Returns the files of pages of each process. Serde leaves them out, because snapshots share them.
+    pub fn page_files(&mut self) -> impl Iterator<Item = &mut Vec<Arc<PageFile>>> {
+        self.processes.iter_mut().map(|process| &mut process.memory.files)
     }
 
     pub fn has_sockets(&self) -> bool {

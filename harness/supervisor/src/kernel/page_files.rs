@@ -33,7 +33,7 @@ pub(super) struct PageFiles {
     bytes_max: u64,
 }
 
-pub(super) struct PageFile {
+pub(crate) struct PageFile {
     file: File,
     bytes: AtomicU64,
 }
@@ -70,6 +70,23 @@ impl PageFiles {
 }
 
 impl PageFile {
+    /// Returns the position of `file` in a list, and adds it if it is new there.
+    pub fn index_in(files: &mut Vec<Arc<Self>>, file: &Arc<Self>) -> usize {
+        files.iter().position(|known| Arc::ptr_eq(known, file)).unwrap_or_else(|| {
+            files.push(Arc::clone(file));
+            files.len() - 1
+        })
+    }
+
+    pub fn len(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// Copies a part of this file into `buffer`.
+    pub fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+
     /// Appends the memory at `addresses`, and returns its offset.
     pub fn add(&self, addresses: &Range<u64>, read: impl Fn(u64, &mut [u8]) -> io::Result<()>) -> io::Result<u64> {
         let offset = self.bytes.fetch_add(addresses.end - addresses.start, Relaxed);

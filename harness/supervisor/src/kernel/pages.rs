@@ -14,9 +14,13 @@ use rustix::{
     fs::{SeekFrom, seek},
     io::{Errno, pwritev},
 };
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Obstacle, page_files::PageFiles};
+use super::{
+    Obstacle,
+    page_files::{PageFile, PageFiles},
+};
 use crate::guest::{PAGE_MIN, Pid, page_size, sys};
 
 /// A larger page of the kernel is stored as several of these.
@@ -35,12 +39,13 @@ pub struct PageStore {
 }
 
 /// Pages at addresses, or at offsets in a file.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Pages(Vec<Placed>);
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Placed {
     position: u64,
+    #[serde(with = "crate::stored::page")]
     page: Page,
 }
 
@@ -63,6 +68,17 @@ impl PageStore {
         let mut pages = self.lock();
         pages.retain(|_, page| Arc::strong_count(page) > 1);
         pages.len() * PAGE_BYTES
+    }
+
+    /// Returns a new file of pages with `length` bytes, which `read` provides by their offset.
+    pub(crate) fn add_file(
+        &self,
+        length: u64,
+        read: impl Fn(u64, &mut [u8]) -> io::Result<()>,
+    ) -> io::Result<Arc<PageFile>> {
+        let file = self.files.create(length).ok_or(io::ErrorKind::OutOfMemory)?;
+        file.add(&(0..length), read)?;
+        Ok(file)
     }
 
     fn intern(&self, bytes: &[u8; PAGE_BYTES]) -> Result<Page, Obstacle> {

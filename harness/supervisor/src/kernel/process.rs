@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     KernelState, LiveProcess, Obstacle, Saver, descriptions::Opened, memory::Memory, table::Table, thread::Thread,
 };
@@ -35,7 +37,7 @@ type SignalAction = [u64; 4];
 /// A soft and a hard limit.
 type Limit = [u64; 2];
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Process {
     // These are the ids that programs see.
     parent: Pid,

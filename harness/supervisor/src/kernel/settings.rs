@@ -2,6 +2,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use crate::guest::{Batch, Sysno, Tracee, arch::ARCH_SET_CPUID, call::Args};
 
 const IOPRIO_WHO_PROCESS: u64 = 1;
@@ -62,7 +64,7 @@ const HARMLESS_OPTIONS: [i32; 30] = {
     ]
 };
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
     timer_slack: u64,
     has_no_huge_pages: u64,

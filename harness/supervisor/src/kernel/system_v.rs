@@ -5,6 +5,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Obstacle, PageStore, files::SharedMapping, memory::save_resident_pages, pages::Pages};
 use crate::guest::{
     Batch, Caller, PAGE_MIN, Sysno,
@@ -22,7 +24,7 @@ const GETALL: u64 = 13;
 const SETALL: u64 = 17;
 
 /// What the programs have done with System V objects.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct SystemVUse {
     /// The numbers of ids that have been given out.
     segments: u64,
@@ -31,7 +33,7 @@ pub(crate) struct SystemVUse {
     has_undo: bool,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct SystemVObjects {
     used: SystemVUse,
     segments: Vec<Object<Pages>>,
@@ -39,7 +41,7 @@ pub(super) struct SystemVObjects {
     semaphore_sets: Vec<Object<Vec<u8>>>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Object<T> {
     key: i32,
     id: u64,

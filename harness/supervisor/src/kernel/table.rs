@@ -17,6 +17,7 @@ use rustix::{
     event::{PollFlags, Timespec, epoll},
     net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{
     Handle, Obstacle, Saver,
@@ -43,7 +44,7 @@ const CONTROL_BYTES: usize = 24;
 /// The bits of an epoll entry that are not events.
 const EPOLL_MODES: u32 = (libc::EPOLLET | libc::EPOLLONESHOT | libc::EPOLLEXCLUSIVE | libc::EPOLLWAKEUP) as u32;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Table {
     /// In ascending order.
     entries: Vec<Entry>,
@@ -52,7 +53,7 @@ pub(super) struct Table {
     locks: Vec<Lock>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 struct Entry {
     fd: u64,
     description: Handle,
@@ -61,7 +62,7 @@ struct Entry {
     signal_receiver: Option<[i32; 2]>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Epoll {
     fd: u64,
     description: Handle,
@@ -72,7 +73,7 @@ struct Epoll {
     pending_edges: Vec<Registration>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 enum Lock {
     /// With the operation of `flock`.
     Whole { fd: u64, operation: i32 },

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Obstacle, settings::Settings};
 use crate::guest::{
     Batch, Pid, Sysno, Tracee,
@@ -27,7 +29,7 @@ const COMPARED: [&str; 12] = [
 ];
 const NAME_BYTES: usize = 16;
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Thread {
     /// The id in the supervisor's namespace.
     pub original: Pid,

@@ -12,6 +12,7 @@ use rustix::fs::{
     AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, mknodat,
     utimensat,
 };
+use serde::{Deserialize, Serialize};
 
 use super::{Obstacle, PageStore, pages::Pages};
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
     layer::is_whiteout,
 };
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Tree {
     /// In an order of creation that gives the same listings.
     entries: Vec<Entry>,
@@ -27,7 +28,7 @@ pub(crate) struct Tree {
     by_file: BTreeMap<FileId, usize>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Entry {
     /// Relative to the root.
     path: PathBuf,
@@ -37,13 +38,13 @@ struct Entry {
     kind: Kind,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct ExtendedAttribute {
     name: Vec<u8>,
     value: Vec<u8>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 enum Kind {
     Folder,
     File(Contents),
@@ -56,17 +57,18 @@ enum Kind {
     Whiteout,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Contents {
     pub size: u64,
     pub pages: Pages,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Attributes {
     mode: u32,
     user: u32,
     group: u32,
+    #[serde(with = "crate::stored::timestamps")]
     times: Timestamps,
 }
 

@@ -14,6 +14,7 @@ use rustix::{
         self, AddressFamily, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, SocketFlags, SocketType, netlink, sockopt,
     },
 };
+use serde::{Deserialize, Serialize};
 
 use super::Obstacle;
 use crate::{
@@ -88,11 +89,12 @@ pub(crate) struct SocketNames {
     pub bound: BTreeSet<FileId>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct UnixSockets(BTreeMap<FileId, Socket>);
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Socket {
+    #[serde(with = "crate::stored::socket_type")]
     kind: SocketType,
     peer: Peer,
     name: Name,
@@ -107,17 +109,17 @@ struct Socket {
 }
 
 /// The values of those [`OPTIONS`] that a socket's family has.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct SocketOptions(Vec<(i32, Vec<u8>)>);
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Peer {
     None,
     Closed,
     Open(FileId),
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 enum Name {
     None,
     /// The rest of the name, after [`SocketNames::prefix`].
@@ -127,7 +129,7 @@ enum Name {
 }
 
 /// A socket's path. It is resolved in the programs' namespace, so a process of the copy binds the socket.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Binding {
     pub path: Vec<u8>,
     /// The inode of the file that it was bound to.

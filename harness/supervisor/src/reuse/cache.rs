@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
-    VARIABLE,
+    Bookmark, VARIABLE,
     exchange::{Exchange, Request},
     lru::Lru,
 };
@@ -101,6 +103,25 @@ pub(super) struct Recording {
     pub exchanges: Vec<Exchange>,
 }
 
+/// All exchanges from the start of a run to a point, and the snapshots on the way.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Route<S> {
+    application: String,
+    seed: u64,
+    epoch: Duration,
+    exchanges: Vec<Exchange>,
+    /// Each with the number of exchanges before it.
+    snapshots: Vec<(usize, S)>,
+}
+
+impl<S> Route<S> {
+    pub fn map<T>(self, mut change: impl FnMut(S) -> T) -> Route<T> {
+        let Self { application, seed, epoch, exchanges, snapshots } = self;
+        let snapshots = snapshots.into_iter().map(|(length, snapshot)| (length, change(snapshot))).collect();
+        Route { application, seed, epoch, exchanges, snapshots }
+    }
+}
+
 struct ImageEntry {
     root: Root,
     start: Start,
@@ -158,6 +179,10 @@ impl Snapshots {
         let repeated = applications.values().filter(|application| application.runs > 1);
         let reasons = repeated.filter_map(|application| application.reason.clone());
         reasons.filter(|reason| reported.insert(reason.clone())).collect()
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     pub fn counts(&self) -> Counts {
@@ -236,6 +261,69 @@ impl Snapshots {
         let (_, snapshot) =
             state.snapshots.find(|(position, _)| *position == Position::Within { recording, length })?;
         Some((length, Arc::clone(snapshot)))
+    }
+
+    /// Returns `None` if a recording on the way, or the snapshot at the bookmark, has left the cache.
+    pub(super) fn route_to(&self, bookmark: &Bookmark) -> Option<Route<Arc<Snapshot>>> {
+        let state = self.lock();
+        let snapshot_at =
+            |position| state.snapshots.iter().find(|(at, _)| *at == position).map(|(_, it)| Arc::clone(it));
+        snapshot_at(bookmark.position)?;
+
+        let mut parts = Vec::new();
+        let mut position = bookmark.position;
+        let Root { seed, epoch, .. } = loop {
+            match position {
+                Position::Root(root) => break root,
+                Position::Within { recording, length } => {
+                    let recording = state.recordings.iter().find(|it| it.id == recording)?;
+                    parts.push((recording, length));
+                    position = recording.start;
+                }
+            }
+        };
+
+        let application = bookmark.application.clone();
+        let mut route = Route { application, seed, epoch, exchanges: Vec::new(), snapshots: Vec::new() };
+        for (recording, length) in parts.into_iter().rev() {
+            for (length, exchange) in (1..).zip(&recording.exchanges[..length]) {
+                route.exchanges.push(exchange.clone());
+                let snapshot = snapshot_at(Position::Within { recording: recording.id, length });
+                route.snapshots.extend(snapshot.map(|snapshot| (route.exchanges.len(), snapshot)));
+            }
+        }
+        Some(route)
+    }
+
+    /// Adds the parts of a route that the cache lacks.
+    pub(super) fn add_route(&self, route: Route<Arc<Snapshot>>) {
+        let Route { application, seed, epoch, mut exchanges, snapshots } = route;
+        let application = self.with_application(&application, |application| application.id);
+
+        // The position after each number of exchanges. The known ones come first, as in a run that replays them.
+        let mut positions = vec![Position::Root(Root { application, seed, epoch })];
+        let mut known = 0;
+        while let Some(next) = exchanges.get(known)
+            && let Some(recording) = self.find_recording(positions[known], &next.request)
+        {
+            let pairs = recording.exchanges.iter().zip(&exchanges[known..]);
+            let equal = pairs.take_while(|(old, new)| old.request == new.request).count();
+            positions.extend((1..=equal).map(|length| Position::Within { recording: recording.id, length }));
+            known += equal;
+        }
+        if known < exchanges.len()
+            && let Position::Within { recording, length } =
+                self.add_recording(positions[known], exchanges.split_off(known))
+        {
+            positions.extend((1..=length).map(|length| Position::Within { recording, length }));
+        }
+
+        let mut state = self.lock();
+        for (length, snapshot) in snapshots {
+            if state.snapshots.iter().all(|(at, _)| *at != positions[length]) {
+                state.snapshots.insert((positions[length], snapshot));
+            }
+        }
     }
 
     /// Takes a snapshot of a supervisor that is at `position`.

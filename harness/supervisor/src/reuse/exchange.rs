@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
@@ -15,12 +17,13 @@ use crate::{
 };
 
 /// A call and its result.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Exchange {
     pub request: Request,
     pub reply: Reply,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Request {
     DataFolder,
     PinnedPaths,
@@ -73,7 +76,7 @@ pub(super) enum Request {
     Notes,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Reply {
     Done,
     Path(PathBuf),
@@ -91,11 +94,16 @@ pub(super) enum Reply {
     Count(usize),
     StalledCalls(u64),
     Disk(Option<Box<Disk>>),
-    PowerLoss(Box<PowerLoss>),
     Timeouts(TcpTimeouts),
-    WrittenFiles(WrittenFiles),
     Paths(Vec<PathBuf>),
+    Refused(Refusal),
+    #[serde(skip)]
+    PowerLoss(Box<PowerLoss>),
+    #[serde(skip)]
+    WrittenFiles(WrittenFiles),
+    #[serde(skip)]
     Inspection(Inspection),
+    #[serde(skip)]
     Notes {
         caveats: Vec<String>,
         large_commands: BTreeSet<String>,
@@ -105,16 +113,17 @@ pub(super) enum Reply {
         file_usage: FileUsage,
         isolation: Box<Isolation>,
     },
-    Refused(Refusal),
     /// The supervisor cannot continue.
+    #[serde(skip)]
     Failed(Error),
 }
 
 /// An [`io::Error`] that can be compared and copied.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Refusal {
     Errno(i32),
-    Kind(io::ErrorKind),
+    Kind(#[serde(with = "crate::stored::error_kind")] io::ErrorKind),
+    #[serde(skip)]
     Described(io::ErrorKind, String),
 }
 

@@ -10,7 +10,9 @@
 //! - [`exchange`] has the calls and their results as values.
 //! - [`session`] replays and records them, and [`calls`] has the methods that make them.
 //! - [`cache`] is the state that sessions share, and [`lru`] bounds it.
+//! - [`archive`] keeps a part of that state for a later command.
 
+mod archive;
 mod cache;
 mod calls;
 mod exchange;
@@ -18,6 +20,7 @@ mod lru;
 mod session;
 
 pub use self::{
+    archive::Bookmark,
     cache::{Counts, Snapshots},
     calls::Summary,
     session::Session,

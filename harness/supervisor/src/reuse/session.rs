@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    Reuse, Snapshots,
+    Bookmark, Reuse, Snapshots,
     cache::{ImageLookup, Position, Recording, Root},
     exchange::{Exchange, Reply, Request},
 };
@@ -155,6 +155,12 @@ impl Session {
     pub fn save(&mut self) {
         self.publish();
         self.save_if_it_pays();
+    }
+
+    /// Returns the point of the last [`Self::save`] or branch, unless the run has stopped sharing its work.
+    pub fn bookmark(&self) -> Option<Bookmark> {
+        let Sharing { application, position, .. } = self.sharing.as_ref()?;
+        Some(Bookmark { application: application.clone(), position: *position })
     }
 
     /// Returns the programs in their present state, for a use that ruins them. Nothing more is recorded.

@@ -6,6 +6,8 @@
 
 use std::mem;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Scheduler, threads::State};
 use crate::{
     clock::{Nanos, SECOND},
@@ -21,7 +23,7 @@ use crate::{
     wait::Wait,
 };
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Audit {
     /// The second of the last audit.
     second: u64,

@@ -1,5 +1,7 @@
 //! Limits the number of calls that a command makes without virtual time passing.
 
+use serde::{Deserialize, Serialize};
+
 use crate::clock::Nanos;
 
 /// The virtual duration of one call, once a burst is used up.
@@ -10,7 +12,7 @@ const BURST: u64 = 2_000;
 const BURST_QUIET: u64 = 50_000;
 
 /// A command's two token buckets, each stored as the time at which it is full again.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Budget {
     counted: Nanos,
     quiet: Nanos,

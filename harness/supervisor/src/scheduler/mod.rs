@@ -27,6 +27,7 @@ use std::mem;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 
 use self::{
     audit::Audit,
@@ -61,7 +62,7 @@ pub(crate) struct Scheduler {
 }
 
 /// The state that the threads of one command share.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Group {
     budget: Budget,
     paused: bool,
@@ -73,7 +74,7 @@ struct Group {
 }
 
 /// The timeouts that may expire late while a system is idle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timeouts {
     /// Those of calls that also wait for input, as an event loop does. A loop of sleeps may count its rounds.
     OfEventLoops,

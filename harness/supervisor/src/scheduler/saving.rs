@@ -1,6 +1,7 @@
 //! Copies the state of the scheduler for a snapshot.
 
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Group, Scheduler, Thread,
@@ -22,8 +23,9 @@ use crate::{
     wait::SavedWait,
 };
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedScheduler {
+    #[serde(with = "crate::stored::generator")]
     random: Pcg64Mcg,
     threads: Vec<SavedThread>,
     threads_created: u64,
@@ -32,7 +34,7 @@ pub(crate) struct SavedScheduler {
     audit: Audit,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedThread {
     original: Pid,
     name: ThreadName,
@@ -45,7 +47,7 @@ pub(crate) struct SavedThread {
     busy: WithoutCall,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 enum SavedState {
     Ready,
     Parked { wait: Box<SavedWait>, retry: bool, woken: bool },

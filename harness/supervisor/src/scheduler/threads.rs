@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Group, SPIN_MAX, Scheduler, wakeups::Parked};
 use crate::{
     ProcessId,
@@ -33,7 +35,7 @@ pub(crate) struct Thread {
 }
 
 /// The time that a thread has used since its last call.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct WithoutCall {
     /// In slices that ended with a preemption.
     pub cpu_time: Duration,

@@ -7,6 +7,8 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Phase, Sockets, TcpTimeouts,
     links::Links,
@@ -15,7 +17,7 @@ use super::{
 };
 use crate::{ConnectionId, Event, ProcessId, guest::FileId, report::Report};
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Bridge {
     ports: BTreeMap<u16, Handshake>,
     /// For each connection, whether [`Event::Readable`] has been reported since the last transfer.
@@ -28,7 +30,7 @@ pub(super) struct Bridge {
 }
 
 /// When a connection to a bridged port is established.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Handshake {
     Immediate,
     /// At [`Sockets::complete_handshake`].
@@ -36,7 +38,7 @@ pub(crate) enum Handshake {
 }
 
 /// A connection to one of the [bridged addresses](crate::hosts::HostTable::bridged).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dial {
     pub client: ProcessId,
     pub server: SocketAddr,

@@ -2,9 +2,11 @@
 
 use std::{fmt, net::SocketAddr, path::Path};
 
+use serde::{Deserialize, Serialize};
+
 use crate::programs::Context;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Contact {
     pub command: String,
     pub target: Target,
@@ -12,7 +14,7 @@ pub struct Contact {
     pub variable: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Target {
     Tcp(SocketAddr),
     Udp(SocketAddr),

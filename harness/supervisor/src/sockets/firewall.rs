@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::net::{SendFlags, SocketAddrUnix, sendto};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Sockets,
@@ -36,7 +37,7 @@ const BATCH_ENTRY_BYTES: u64 = 64;
 const DATAGRAM_BYTES_MAX: usize = 1 << 20;
 
 /// The only servers outside that the programs may reach.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowed {
     pub addresses: BTreeSet<SocketAddr>,
     /// The programs find these names in their hosts file.
@@ -45,7 +46,7 @@ pub struct Allowed {
     pub sockets: BTreeSet<PathBuf>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Firewall {
     allowed: Allowed,
     refused: BTreeMap<(String, Target), Contact>,

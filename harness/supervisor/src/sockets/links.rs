@@ -8,17 +8,19 @@ use std::{
     net::SocketAddr,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{Sockets, ports::Client, relay::Peer};
 use crate::{ConnectionId, ProcessId};
 
 /// The two commands of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkEnds {
     pub client: ProcessId,
     pub server: ProcessId,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Links {
     /// A connection between two of these commands is bridged.
     commands: BTreeSet<ProcessId>,
@@ -26,7 +28,7 @@ pub(super) struct Links {
     sockets: BTreeMap<ConnectionId, LinkSocket>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 struct LinkSocket {
     ends: LinkEnds,
     /// Whether its program has closed it with a reset.

@@ -42,6 +42,8 @@ use std::{
     },
 };
 
+use serde::{Deserialize, Serialize};
+
 use self::{
     address::{read_address, wildcard, write_address},
     bridge::Bridge,
@@ -116,13 +118,13 @@ impl Wakeups {
 }
 
 /// Which of a socket's two timeouts applies to a call.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Direction {
     Receive,
     Send,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct TcpSocket {
     family: i32,
     options: Options,
@@ -141,7 +143,7 @@ pub(crate) struct TcpSocket {
     is_in_container: bool,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Phase {
     Unconnected,
     Listening,

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use super::{Direction, Phase, Sockets, TcpSocket};
 use crate::{
     guest::{Caller, FileId, Sysno, call::Unit, failure},
@@ -15,7 +17,7 @@ const BUFFER_BYTES_MIN: usize = 4608;
 const BUFFER_BYTES_MAX: usize = 8 << 20;
 
 /// The options of a TCP socket that decide when it gives up on a silent peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TcpTimeouts {
     /// `None` without `SO_KEEPALIVE`.
     pub keep_alive: Option<KeepAlive>,
@@ -24,7 +26,7 @@ pub struct TcpTimeouts {
 }
 
 /// `TCP_KEEPIDLE`, `TCP_KEEPINTVL` and `TCP_KEEPCNT`, or Linux's defaults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepAlive {
     pub idle: Duration,
     pub interval: Duration,
@@ -32,11 +34,11 @@ pub struct KeepAlive {
 }
 
 /// The values that the program has set.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Options(BTreeMap<Key, Vec<u8>>);
 
 /// The name of an option.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Key {
     level: i32,
     option: i32,

@@ -15,6 +15,7 @@ use std::{
 };
 
 use rustix::net::{SocketAddrUnix, connect};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Contact, Direction, Sockets, Target,
@@ -48,7 +49,7 @@ const NAME_DAEMONS: [&str; 3] = ["/run/nscd", "/run/systemd/resolve", "/run/avah
 const USER_DAEMONS: &str = "/run/systemd/userdb";
 
 /// The real sockets of the programs, and their contacts with servers outside.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Outside {
     contacts: BTreeSet<Contact>,
     sockets: BTreeSet<FileId>,
@@ -72,7 +73,7 @@ pub(crate) struct Outside {
     advanced_at: Duration,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Endpoint {
     File(Option<FileId>),
     Abstract(Vec<u8>),

@@ -13,6 +13,7 @@ use std::{
 };
 
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, socket_with};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Phase, Sockets, TcpSocket,
@@ -28,7 +29,7 @@ use crate::{
 const SERVER_PORTS: Range<u16> = 61_000..65_535;
 const CLIENT_PORTS: Range<u16> = 32_768..61_000;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Ports {
     /// Ports that have been reserved or listened on. A connection to one of them never goes outside.
     reserved: BTreeSet<u16>,

@@ -20,6 +20,7 @@ use rustix::{
     io::{Errno, retry_on_intr},
     net::{RecvFlags, SendFlags, recv, send},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{Phase, Sockets};
 use crate::{
@@ -45,7 +46,7 @@ pub(super) struct Relay {
 }
 
 /// The supervisor's side of one connected socket of a program.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct End<S = UnixStream> {
     pub stream: S,
     pub peer: Peer,
@@ -66,7 +67,7 @@ pub(super) struct End<S = UnixStream> {
     pub is_closed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Peer {
     Program(ConnectionId),
     /// The caller of the supervisor.
@@ -75,7 +76,7 @@ pub(super) enum Peer {
     Closed,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Receiving {
     Open,
     /// The stream ends after the bytes in `received`.

@@ -5,6 +5,8 @@ use std::{
     io,
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Direction, Options, Phase, Sockets, TcpSocket, bridge::Bridge, firewall::Firewall, outside::Outside, ports::Ports,
     relay::End,
@@ -17,7 +19,7 @@ use crate::{
     kernel::{Handle, Obstacle, Restored, Saver, SocketNames},
 };
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedSockets {
     hosts: Hosts,
     sockets: Vec<TcpSocket>,

@@ -40,6 +40,7 @@ use std::{
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::transfer::buffers;
@@ -116,7 +117,7 @@ pub struct Supervisor {
 }
 
 /// A blocking call with a timeout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimedWait {
     pub remaining: Duration,
     /// Whether input can end the call too.

@@ -2,6 +2,8 @@
 
 use std::{io, path::PathBuf, sync::atomic::Ordering::Relaxed};
 
+use serde::{Deserialize, Serialize};
+
 use super::{Setup, Supervisor};
 use crate::{
     ProcessId,
@@ -16,7 +18,7 @@ use crate::{
 };
 
 /// A supervisor and its programs between two calls of its methods. Any thread can make any number of copies.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Snapshot {
     kernel: KernelState,
     clock: Clock,
@@ -154,6 +156,10 @@ impl Snapshot {
 impl Snapshot {
     pub(crate) fn kernel(&self) -> &KernelState {
         &self.kernel
+    }
+
+    pub(crate) fn kernel_mut(&mut self) -> &mut KernelState {
+        &mut self.kernel
     }
 
     /// Returns the entries of `TMPDIR` that the prelude has created, also those that it has removed again.

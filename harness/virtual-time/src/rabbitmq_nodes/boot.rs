@@ -1,7 +1,7 @@
 //! Boots a cluster, and sends it the requests of an administrator.
 //!
 //! The boot does not depend on the run's seed, clients, timeline or tick. So the runs of a command repeat the calls of
-//! the first one, and continue from its snapshots.
+//! the first one, and continue from its snapshots. [`boot_cache`](super::boot_cache) keeps those for later commands.
 //!
 //! Scenarios share a boot if they have the same number of nodes, settings, plugins, `consumer-timeout`, `run.net` and
 //! `run.disk`. Where snapshots are not possible, each run boots its cluster.
@@ -10,6 +10,7 @@
 //! kernel has written `names.dets` (the known bug `rabbitmq-17710`).
 
 use std::{
+    cell::RefCell,
     pin::pin,
     sync::{PoisonError, atomic::AtomicBool},
     task::{Context, Poll, Waker},
@@ -29,6 +30,7 @@ use warren_platform::NodeId;
 
 use super::{
     agent::{AgentError, Request},
+    boot_cache::CachedBoot,
     cluster::Cluster,
     import,
 };
@@ -56,9 +58,14 @@ impl Cluster {
         let server = &self.installation.initial().server;
         let key = format!("{:?}", (server, &self.initial_files, scenario.cluster.nodes, run.net, run.disk));
         // Parallel runs wait for the first boot, so that they can continue from it.
-        let gate = self.shared.gate(key);
+        let gate = self.shared.gate(key.clone());
         let lock = || without_watchdog(|| gate.lock().unwrap_or_else(PoisonError::into_inner));
         let mut first_boot = (self.reuse != Reuse::Nothing).then(lock).filter(|has_booted| !**has_booted);
+
+        let snapshots = &self.shared.snapshots;
+        let uses_cache = first_boot.is_some() && snapshots.is_enabled();
+        let cached = if uses_cache { CachedBoot::of(self.installation.initial(), &key) } else { None };
+        let was_cached = cached.as_ref().is_some_and(|cached| without_watchdog(|| cached.load(snapshots)));
 
         for node in scenario.cluster.node_ids() {
             self.last_started.set(node);
@@ -85,8 +92,24 @@ impl Cluster {
             session.write_back();
             session.branch(BOOT_SEED - node);
         });
+        if let Some(cached) = cached {
+            without_watchdog(|| self.update_cache(&cached, was_cached));
+        }
         first_boot.iter_mut().for_each(|has_booted| **has_booted = true);
         Ok(())
+    }
+
+    /// Stores a new boot. Removes a stored one that could not be restored, so that the next command stores its own.
+    fn update_cache(&self, cached: &CachedBoot, was_cached: bool) {
+        let bookmarks = RefCell::new(Vec::new());
+        self.for_each_session(|_, session| bookmarks.borrow_mut().push(session.bookmark()));
+
+        match bookmarks.into_inner().into_iter().collect::<Option<Vec<_>>>() {
+            None => cached.remove(),
+            Some(_) if was_cached || self.reuse != Reuse::Everything => {}
+            // The disk may be full or read-only. The next command then boots again.
+            Some(bookmarks) => drop(cached.store(&self.shared.snapshots, &bookmarks)),
+        }
     }
 
     /// RabbitMQ enables a feature flag anyway if it is required, or if another one needs it.

@@ -14,6 +14,7 @@
 mod advice_tests;
 mod agent;
 mod boot;
+mod boot_cache;
 mod cluster;
 mod command;
 pub(crate) mod controls;

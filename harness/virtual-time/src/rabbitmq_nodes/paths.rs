@@ -27,6 +27,11 @@ impl Installation {
         folders.into_iter().flatten().filter(|folder| folder.parent().is_some()).map(Path::to_owned).collect()
     }
 
+    /// Returns the folders with the files of RabbitMQ and of Erlang.
+    pub(super) fn program_folders(&self) -> [PathBuf; 3] {
+        [self.server.with_file_name(""), self.plugins.clone(), self.real_erlang().join("..")]
+    }
+
     /// The pinned folders of `session` must begin with [`Self::folders_to_pin`].
     pub(super) fn paths_in(&self, session: &mut Session) -> Result<Paths, ferret_supervisor::Error> {
         let pinned = Vec::from_iter(self.folders_to_pin().into_iter().zip(session.pinned_paths()?));

@@ -7,6 +7,8 @@
 
 use std::{io, ops::Range};
 
+use serde::{Deserialize, Serialize};
+
 use super::{CALL_INSTRUCTION, common_number, native_number};
 use crate::guest::{
     GuestPtr, Sysno, Tracee,
@@ -34,8 +36,9 @@ const INSTRUCTION_BYTES: u64 = 4;
 /// The kernel keeps the number in 32 bits.
 const NO_CALL: u64 = u32::MAX as u64;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Registers {
+    #[serde(with = "crate::stored::words")]
     words: [u64; 34],
     native_number: u64,
 }
@@ -136,9 +139,10 @@ impl Registers {
     }
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ExtendedRegisters {
     /// `struct user_fpsimd_state`
+    #[serde(with = "crate::stored::words")]
     vectors: [u64; 66],
     thread_pointers: [u64; 2],
 }

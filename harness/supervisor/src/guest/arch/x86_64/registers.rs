@@ -2,6 +2,8 @@
 
 use std::{io, ops::Range};
 
+use serde::{Deserialize, Serialize};
+
 use crate::guest::{
     GuestPtr, Sysno, Tracee,
     call::Args,
@@ -23,8 +25,8 @@ const ARGUMENTS: [usize; 6] = [14, 13, RDX, 7, 9, 8];
 const FUNCTION_ARGUMENTS: [usize; 6] = [14, 13, RDX, RCX, 9, 8];
 
 /// The general registers of a stopped thread.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Registers([u64; 27]);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Registers(#[serde(with = "crate::stored::words")] [u64; 27]);
 
 impl Registers {
     pub fn load(tid: Pid) -> io::Result<Self> {
@@ -128,7 +130,7 @@ impl Registers {
 }
 
 /// The floating-point and vector registers of a stopped thread, in the format of `xsave`.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ExtendedRegisters(Vec<u64>);
 
 impl ExtendedRegisters {
