@@ -63,7 +63,7 @@ impl MatrixCell<'_> {
 }
 
 pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A fraction counts the runs that had \
-                                    this result. In an empty cell, the fault does not apply.";
+                                    this result. In an empty cell, the fault does not apply, or was left out.";
 
 /// The number of points with each outcome.
 #[derive(Clone, Copy, Debug, Default)]

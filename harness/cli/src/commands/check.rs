@@ -143,7 +143,7 @@ fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &dyn Simulate) -> 
     let mut obstacles: Vec<Refusal> = refusals.collect();
 
     // The check for RabbitMQ also reports the first missing program.
-    if scenario.uses_rabbitmq()
+    if (scenario.uses_rabbitmq() || !scenario.has_processes() && !scenario.needs_application())
         && let Err(refusal) = args.broker.prepare(&mut scenario.clone(), simulate)
         && obstacles.iter().all(|known| known.to_string() != refusal.to_string())
     {

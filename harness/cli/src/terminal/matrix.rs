@@ -76,7 +76,7 @@ fn legend(matrix: &Matrix<'_>, style: Style) -> Vec<String> {
     }
 
     let mut entries: Vec<_> = marks.into_iter().rev().map(|((_, text), meaning)| (text, meaning)).collect();
-    entries.push(("(empty)", "the fault does not apply"));
+    entries.push(("(empty)", "the fault does not apply, or was left out"));
     entries.extend(matrix.faults().into_iter().map(|fault| (fault.name(), fault.description())));
 
     let width = entries.iter().map(|(term, _)| term.len()).max().unwrap_or(0);
