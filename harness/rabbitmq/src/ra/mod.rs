@@ -277,8 +277,8 @@ impl Replicas {
 
     /// Moves a replica with an empty log to the latest queue of its name.
     ///
-    /// A replica that restarts while it deletes its files stays behind, empty. Ra addresses replicas by name, so a new
-    /// queue with that name uses it in place of its own.
+    /// A replica that restarts while it deletes its files keeps running with an empty log. Ra addresses replicas by
+    /// name, so it becomes a member of the next queue with that name.
     fn follow_name(&mut self, key: &(NodeId, String), now: Nanos) {
         let Some((started, replica)) = self.empty.get(key).zip(self.running.get(key)) else { return };
         if replica.status.last.index > LogIndex(0) {

@@ -156,8 +156,8 @@ impl BrokerPlanner<'_> {
 
     /// Returns a point at the step that follows `typical` on its node, if the class is a rare fsync.
     ///
-    /// That step usually belongs to another queue. The process that restarts after the kill finds the files beside
-    /// what the node still has of that queue in memory, so the two points meet different states.
+    /// That step usually belongs to another queue. The restart after the kill depends on the entries that the node
+    /// has in memory, and those differ between queues.
     fn kill_at_next_sync<'s>(&self, steps: &[&'s BrokerStep], typical: &BrokerStep) -> Option<(&'s BrokerStep, Point)> {
         if steps.len() > RARE_STEPS_MAX || self.class_of(typical).kind != StepKind::Sync {
             return None;

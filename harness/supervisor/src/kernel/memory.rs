@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Obstacle, PageStore, Saver,
     files::SharedMapping,
-    page_files::{PageFile, take_large_ranges},
+    page_files::{PageFile, index_in, take_large_ranges},
     pages::{Pages, Zeros, chosen_ranges},
     table::{receiving_message, send_descriptor},
 };
@@ -177,7 +177,7 @@ impl Memory {
         let zeros = if area.backing == Backing::Anonymous && lender.is_none() { Zeros::Omit } else { Zeros::Keep };
         let mapped_before = self.mapped.len();
         if let Some(lender) = lender {
-            let file = PageFile::index_in(&mut self.files, &lender);
+            let file = index_in(&mut self.files, &lender);
             self.mapped.push(Mapped { addresses, access, file, offset: mapping.offset });
         }
         if let Some(file) = file
@@ -185,7 +185,7 @@ impl Memory {
         {
             for addresses in take_large_ranges(&mut ranges) {
                 let offset = file.add(&addresses, read)?;
-                self.mapped.push(Mapped { addresses, access, file: PageFile::index_in(&mut self.files, file), offset });
+                self.mapped.push(Mapped { addresses, access, file: index_in(&mut self.files, file), offset });
             }
         }
 

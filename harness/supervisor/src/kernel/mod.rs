@@ -60,8 +60,15 @@ use std::{
 
 pub use self::pages::PageStore;
 pub(crate) use self::{
-    descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, page_files::PageFile, pages::Page,
-    settings::changes_unsaved_state, system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames,
+    descriptions::Handle,
+    files::PrivateDevices,
+    obstacle::Obstacle,
+    page_files::{PageFile, index_in},
+    pages::Page,
+    settings::changes_unsaved_state,
+    system_v::SystemVUse,
+    tree::Tree,
+    unix_sockets::SocketNames,
     watches::IdleWatchers,
 };
 use serde::{Deserialize, Serialize};

@@ -70,14 +70,6 @@ impl PageFiles {
 }
 
 impl PageFile {
-    /// Returns the position of `file` in a list, and adds it if it is new there.
-    pub fn index_in(files: &mut Vec<Arc<Self>>, file: &Arc<Self>) -> usize {
-        files.iter().position(|known| Arc::ptr_eq(known, file)).unwrap_or_else(|| {
-            files.push(Arc::clone(file));
-            files.len() - 1
-        })
-    }
-
     pub fn len(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
@@ -118,4 +110,12 @@ pub(super) fn take_large_ranges(ranges: &mut Vec<Range<u64>>) -> Vec<Range<u64>>
         }
     }
     large
+}
+
+/// Returns the position of a shared value in a list, and adds the value if the list lacks it.
+pub(crate) fn index_in<T>(list: &mut Vec<Arc<T>>, value: &Arc<T>) -> usize {
+    list.iter().position(|known| Arc::ptr_eq(known, value)).unwrap_or_else(|| {
+        list.push(Arc::clone(value));
+        list.len() - 1
+    })
 }

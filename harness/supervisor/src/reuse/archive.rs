@@ -16,7 +16,7 @@ use super::{
     Snapshots,
     cache::{Position, Route},
 };
-use crate::{kernel::PageFile, supervisor::Snapshot};
+use crate::{kernel::index_in, supervisor::Snapshot};
 
 const CHUNK_BYTES: usize = 1 << 18;
 
@@ -52,17 +52,12 @@ impl Snapshots {
         let mut snapshots: Vec<Arc<Snapshot>> = Vec::new();
         for bookmark in bookmarks {
             let route = self.route_to(bookmark).ok_or(io::ErrorKind::NotFound)?;
-            contents.routes.push(route.map(|snapshot| {
-                snapshots.iter().position(|known| Arc::ptr_eq(known, &snapshot)).unwrap_or_else(|| {
-                    snapshots.push(snapshot);
-                    snapshots.len() - 1
-                })
-            }));
+            contents.routes.push(route.map(|snapshot| index_in(&mut snapshots, &snapshot)));
         }
 
         let mut files = Vec::new();
         for mut snapshot in snapshots.into_iter().map(Arc::unwrap_or_clone) {
-            let number = |own: &mut Vec<_>| own.iter().map(|file| PageFile::index_in(&mut files, file)).collect();
+            let number = |own: &mut Vec<_>| own.iter().map(|file| index_in(&mut files, file)).collect();
             let numbers = snapshot.kernel_mut().page_files().map(number).collect();
             contents.snapshots.push((snapshot, numbers));
         }
